@@ -1,7 +1,5 @@
 package agent
 
-import "towtank/agent/concern"
-
 // About returns the Kubernetes objects for which the agent currently configures the named unit. A unit is a piece of
 // the agent's work, such as one Pod sandbox. About covers only units whose names do not identify their objects. The
 // entries have these forms:
@@ -11,7 +9,7 @@ import "towtank/agent/concern"
 //   - KIND/KEY, with the kind in lower case, for the policy that a rule belongs to
 func (l *Loop) About(unit string) []string {
 	if q := l.queueOf(unit); q != nil {
-		return concern.About(q.concern, unit)
+		return q.concern.About(unit)
 	}
 	return nil
 }

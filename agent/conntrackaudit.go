@@ -132,7 +132,7 @@ func (l *Loop) auditMovedFlows(ev any) {
 // can change the address that a flow gets.
 func (l *Loop) hasSeveralExits() bool {
 	exits := map[string]bool{}
-	for a, links := range l.state.Addresses.All() {
+	for a, links := range l.env.Addresses.All() {
 		for _, link := range links {
 			if a.IsGlobalUnicast() && link != l.env.Cfg.ToHost.Name {
 				exits[link] = true
@@ -144,7 +144,7 @@ func (l *Loop) hasSeveralExits() bool {
 
 // hasAddressOn reports whether the named device has a global address of the given IP family.
 func (l *Loop) hasAddressOn(link string, v6 bool) bool {
-	for a, links := range l.state.Addresses.All() {
+	for a, links := range l.env.Addresses.All() {
 		if a.Is6() == v6 && a.IsGlobalUnicast() && slices.Contains(links, link) {
 			return true
 		}

@@ -9,7 +9,7 @@ import (
 // name rule allows the packet, but the packet arrived before the flows for the DNS reply were installed. In enforce
 // mode, the agent delays such a packet instead, and DeniedEarly returns false.
 func (l *Loop) DeniedEarly(d rule.Drop) bool {
-	return l.state.Judge != nil && l.state.Judge.IsPrematureDenial(d)
+	return l.env.Judge != nil && l.env.Judge.IsPrematureDenial(d)
 }
 
 // DomainCounts returns the counters behind the metrics for network policy rules with domain names.

@@ -9,7 +9,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/ctscan"
-	"towtank/lib/private"
 )
 
 // runEffects starts the one-time actions (effects) in ops. An effect is a conntrack flush on the switch or the host, or
@@ -87,7 +86,7 @@ func (l *Loop) flush(ops []datapath.Op, flush func([]datapath.Tuple, func(error)
 	}
 	seen := map[datapath.Tuple]bool{}
 	request := ctscan.Request{Zones: zones, Scope: ctscan.Everything()}
-	private.Of(&l.seams).ScanConntrack(request, func(b ctscan.Batch) {
+	l.seams.ScanConntrack(request, func(b ctscan.Batch) {
 		for _, t := range datapath.Contradicting(ops, b.Entries, l.env.Store.Wanted) {
 			if !seen[t] {
 				seen[t] = true
@@ -111,7 +110,7 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	}
 	l.env.Store.Answered(ops, datapath.AllResults(len(ops), outcome, err))
 	for _, op := range ops {
-		l.state.Refusals.Put(effectName(op), "the flush failed", err != nil)
+		l.env.Refusals.Put(effectName(op), "the flush failed", err != nil)
 		if err != nil {
 			l.quarantine(effectName(op), err, effectBackoff)
 		} else {

@@ -40,7 +40,7 @@ const (
 // encryption returns the node's WireGuard state for Status, or nil if encryption is off and the node has no WireGuard
 // link.
 func (l *Loop) encryption() *Encryption {
-	v := l.state.View
+	v := l.env.View
 	if !v.Cfg.Encrypts() && v.PublicKey() == "" {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/concern"
 )
 
 // eventRecorder is a fake Cluster that collects the messages of recorded Events.
@@ -23,7 +23,7 @@ func (c *eventRecorder) Record(_ boundary.Ref, _, _, message string) {
 // An Event is written once, however many units render it and however often. It is written again if it reappears.
 func TestEventsAreWrittenOnce(t *testing.T) {
 	c := &eventRecorder{}
-	env := &tables.Env{Cluster: c, Log: klog.Background()}
+	env := &concern.Env{Cluster: c, Log: klog.Background()}
 	l := &Loop{env: env, eventsByUnit: map[string][]boundary.Event{}, eventRefCounts: map[boundary.Event]int{}}
 	limited := boundary.Event{Message: "limited"}
 	inUse := boundary.Event{Message: "in use"}

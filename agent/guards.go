@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/agent/concern"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -27,10 +26,10 @@ type guards struct {
 // rendered. It returns "" if there is none.
 func (g *guards) missingSource() string {
 	for _, q := range g.queues {
-		if source := concern.Missing(q.concern, q.Name); source != "" {
+		if source := q.concern.Missing(q.Name); source != "" {
 			return source
 		}
-		if source := concern.Waits(q.concern, q.Name); source != "" {
+		if source := q.concern.Waits(q.Name); source != "" {
 			return source
 		}
 	}
@@ -57,7 +56,7 @@ func (g *guards) releaseUnaffected() {
 		return
 	}
 	maps.DeleteFunc(g.heldUnits, func(name string, _ bool) bool {
-		return slices.ContainsFunc(g.queues, func(q *queue) bool { return concern.Spares(q.concern, q.Name, name) })
+		return slices.ContainsFunc(g.queues, func(q *queue) bool { return q.concern.Spares(q.Name, name) })
 	})
 }
 
@@ -118,7 +117,7 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 // Without this wait, the Pod's traffic could leave with the node's address instead of the Egress IP. That would happen
 // if a new sandbox got its flows, or if a sandbox lost the flow that drops its traffic until the Egresses are known.
 func (l *Loop) waitsForEgressFlows(sandbox string) bool {
-	s := l.state.Sandboxes.Peek(sandbox)
+	s := l.env.Sandboxes.Peek(sandbox)
 	if s == nil || !s.First() || len(l.env.Store.Objects(sandbox)) == 0 {
 		return false
 	}

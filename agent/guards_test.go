@@ -3,9 +3,9 @@ package agent
 import (
 	"testing"
 
+	"towtank/agent/concern"
 	"towtank/agent/config"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -22,8 +22,8 @@ func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 		ops := store.Pending(nil)
 		store.Answered(ops, datapath.AllResults(1, datapath.Done, nil))
 		store.Remove(sandbox) // its Pod must stay isolated until the flow is deleted
-		env := &tables.Env{Tables: tables.New(&config.Config{}), Store: store}
-		l := &Loop{env: env, state: state.Of(env), quarantined: map[string]*quarantine{refused: {}},
+		env := &concern.Env{State: state.New(&config.Config{}), Store: store}
+		l := &Loop{env: env, quarantined: map[string]*quarantine{refused: {}},
 			guards: guards{queues: []*queue{{Kind: unit.PolicyRule.Kind}}}}
 		for _, c := range []struct {
 			op   datapath.Op

@@ -16,7 +16,7 @@ import (
 // end may therefore be the only one that arrives.
 func (l *Loop) reportIsolation(ev any) {
 	members, ok := ev.(boundary.MembersEvent)
-	if !ok || members.Isolated == l.env.Isolated {
+	if !ok || members.Isolated == l.env.Membership.Isolated {
 		return
 	}
 	node := boundary.Ref{Kind: boundary.KindNode, Name: l.env.Cfg.NodeName}

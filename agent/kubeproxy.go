@@ -19,7 +19,6 @@ import (
 	"towtank/datapath/ctscan"
 	"towtank/datapath/kubeproxy"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // With the setting removeKubeProxyRules, the agent removes what a stopped kube-proxy has left on the node. These
@@ -89,7 +88,7 @@ func (p cleanerProgress) hasLeftovers() bool { return p == leftoversFound || p =
 // startKubeProxyCleaner starts the polls, if the agent replaces kube-proxy and may remove its rules.
 func (l *Loop) startKubeProxyCleaner() {
 	cfg := l.env.Cfg
-	host := private.Of(&l.seams).KubeProxy
+	host := l.seams.KubeProxy
 	if cfg.RemoveKubeProxyRules && cfg.ProxyAll && cfg.ServiceProxyName == "" && host != nil {
 		l.kubeProxy = kubeProxyCleaner{loop: l, host: host}
 		l.kubeProxy.poll()
@@ -176,7 +175,7 @@ func (c *kubeProxyCleaner) checkAbsent(done func(error)) {
 
 // findPod returns the key of a Pod of kube-proxy on the node, or "".
 func (c *kubeProxyCleaner) findPod() string {
-	pods := c.loop.env.Pods
+	pods := c.loop.env.Pods.All()
 	for _, key := range slices.Sorted(maps.Keys(pods)) {
 		if serviceproxy.IsKubeProxy(pods[key]) {
 			return key
@@ -251,8 +250,8 @@ func (c *kubeProxyCleaner) keep(reason string) {
 // them, the agent and a returning kube-proxy might never reach the API server again.
 func (c *kubeProxyCleaner) leavesAPIServiceToKubeProxy() bool {
 	env := c.loop.env
-	svc := env.Services[apiService]
-	return svc != nil && serviceproxy.Decide(env.Cfg, svc).Proxy == serviceproxy.KubeProxy
+	svc := env.Services.Peek(apiService)
+	return svc != nil && serviceproxy.Decide(&env.Cfg.Settings, svc).Proxy == serviceproxy.KubeProxy
 }
 
 // removeIfInContact starts the removal if the API server answers. Otherwise the agent may have missed a new Pod of
@@ -330,7 +329,7 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 		}
 	}
 	request := ctscan.Request{Zones: []uint16{ctscan.HostZone}, Scope: ctscan.Everything()}
-	private.Of(&l.seams).ScanConntrack(request, collect, func(err error) {
+	l.seams.ScanConntrack(request, collect, func(err error) {
 		if err != nil {
 			c.endPoll(err)
 			return

@@ -15,9 +15,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/config/settings/settingstest"
+	"towtank/agent/config/settings"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
 )
@@ -34,13 +33,12 @@ type largeCluster struct {
 func newLargeCluster(tb testing.TB, nodes, egresses int) *largeCluster {
 	c := &largeCluster{members: boundary.MembersEvent{Joined: true}}
 	cfg := &config.Config{
-		NodeName:            nodeName(0),
-		TransportV4:         netip.MustParsePrefix("172.18.0.1/16"),
-		PodCIDRs:            []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
-		MaxEgressIPsPerNode: 255,
-		NetworkPolicy:       config.PolicyOff,
+		NodeName:    nodeName(0),
+		TransportV4: netip.MustParsePrefix("172.18.0.1/16"),
+		PodCIDRs:    []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
+		Settings:    settings.Defaults(),
 	}
-	settingstest.TurnOnDefaults(cfg)
+	cfg.NetworkPolicy = config.PolicyOff
 	fake := fakeNode{cluster: c}
 	loop, err := New(cfg, Seams{
 		Switch: fake, Host: fakeHost{fake}, Cluster: fake, IPAM: fake, Members: fake, Clock: fake,
@@ -56,7 +54,7 @@ func newLargeCluster(tb testing.TB, nodes, egresses int) *largeCluster {
 	loop.Handle(datapath.PortEvent{Name: cfg.ToHost.Name, OFPort: uint32(cfg.ToHost.OFPort), Up: true})
 	loop.Handle(datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: uint32(cfg.ToNodes.OFPort), Up: true})
 	loop.Handle(datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true})
-	for _, kind := range append(boundary.AgentKinds(false), tables.FactPorts, tables.FactLinks, tables.FactAddresses) {
+	for _, kind := range append(boundary.AgentKinds(false), state.Ports, state.Links, state.Addresses) {
 		loop.Handle(boundary.SyncedEvent{Kind: kind})
 	}
 	c.handle(c.members)

@@ -12,7 +12,7 @@ import (
 // the kernel rejected, such as routes, are retried at once. This is needed because Open vSwitch briefly takes the
 // gateway device down to set its MAC address, and the kernel rejects routes meanwhile.
 func (l *Loop) linkChanged(e datapath.LinkEvent) {
-	before := l.env.Links[e.Name]
+	before := l.env.Links.Peek(e.Name)
 	appeared := e.Present && !before.Present
 	cameUp := e.Present && e.Up && !before.Up
 	if !appeared && !cameUp {
@@ -50,7 +50,7 @@ func (l *Loop) isCard(link string) bool {
 	if link == cfg.Uplink || link == cfg.ToHost.Name {
 		return link == cfg.Uplink
 	}
-	for ip, links := range l.env.Addresses {
+	for ip, links := range l.env.Addresses.All() {
 		if ip.Is4() && ip.IsGlobalUnicast() && slices.Contains(links, link) {
 			return true
 		}

@@ -15,14 +15,14 @@ func (l *Loop) logMembers(ev any) {
 	if !ok {
 		return
 	}
-	was := l.state.View.Members().Alive
+	was := l.env.View.Members().Alive
 	if slices.Equal(was, members.Alive) {
 		return
 	}
 	for _, node := range l.peersOnlyIn(was, members.Alive) {
 		why := "it has left the gossip, or has stopped answering"
 		switch {
-		case !l.state.View.NodeTraits.Holds(node):
+		case !l.env.View.NodeTraits.Holds(node):
 			why = "its Node was deleted"
 		case slices.Contains(members.Switchless, node):
 			why = "the node answers pings, but its agent and its Open vSwitch have stopped"

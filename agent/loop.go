@@ -19,13 +19,11 @@ import (
 	"towtank/agent/policies/domains"
 	"towtank/agent/serviceip"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/kubeproxy"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // Seams holds the interfaces and callbacks through which the agent reaches the outside world.
@@ -73,14 +71,6 @@ type Seams struct {
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 
-	//lint:ignore U1000 private.Of uses it
-	seamsPart
-}
-
-type seamsPart = private.Part[privateSeams]
-
-// privateSeams has the fields of Seams that only Towtank's own packages can set, with private.Of.
-type privateSeams struct {
 	// WatchRouter, if set, probes the routers of pool addresses.
 	WatchRouter routerprobe.Watcher
 	// KubeProxy, if set, finds and removes the leftovers of kube-proxy for the setting removeKubeProxyRules.
@@ -93,9 +83,8 @@ type privateSeams struct {
 // Loop is the agent's state machine. It turns events into writes to the node and to the API server. It is not safe for
 // concurrent use.
 type Loop struct {
-	env         *tables.Env
+	env         *concern.Env
 	seams       Seams
-	state       *state.State
 	concerns    []*concern.Concern
 	queues      []*queue // one for each kind of unit, sorted by name
 	queueByKind map[string]*queue
@@ -158,8 +147,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	if cfg.HasPolicies() && seams.WatchPeers == nil {
 		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
 	}
-	if private.Of(&seams).ScanConntrack == nil {
-		private.Of(&seams).ScanConntrack = ctscan.FromDumps(seams.Switch, seams.Host)
+	if seams.ScanConntrack == nil {
+		seams.ScanConntrack = ctscan.FromDumps(seams.Switch, seams.Host)
 	}
 	l := &Loop{
 		seams:          seams,
@@ -181,34 +170,34 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.stats.ServiceChanges = map[corev1.IPFamily]uint64{corev1.IPv4Protocol: 0, corev1.IPv6Protocol: 0}
 	l.stats.EndpointChanges = maps.Clone(l.stats.ServiceChanges)
 	l.stats.ServiceTime = map[corev1.IPFamily]*Histogram{corev1.IPv4Protocol: {}, corev1.IPv6Protocol: {}}
-	l.env = &tables.Env{
-		Tables: tables.New(cfg), Store: datapath.NewStore(),
+	l.env = &concern.Env{
+		State: state.New(cfg), Store: datapath.NewStore(),
 		Clock: seams.Clock, Cluster: serviceip.Cluster{Cluster: liveReadCluster{seams.Cluster, l}, By: serviceip.Agent},
 		IPAM: seams.IPAM, Members: seams.Members,
 		Switch: seams.Switch, Host: seams.Host, Log: seams.Log, Decision: seams.Decision,
-		Dirty: l.markDirty, Tell: l.apply, Wake: l.turns.Wake,
+		Dirty: l.markDirty, Wake: l.turns.Wake,
 		IsClean:  func(u string) bool { return !l.dirty[u] },
 		Retry:    func(u string) { l.release(u); l.turns.Wake() },
 		Restored: func() bool { return l.dumped },
 	}
 	l.pacing.tokens = pacingBurst
-	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
-	l.state.Flows = seams.Flows
-	l.state.Claim = seams.Claim
-	l.state.PacketOut = seams.PacketOut
-	l.state.WatchRouter = private.Of(&seams).WatchRouter
+	l.notices = announce.NewSender(l.env)
+	l.env.Flows = seams.Flows
+	l.env.Claim = seams.Claim
+	l.env.PacketOut = seams.PacketOut
+	l.env.WatchRouter = seams.WatchRouter
 	l.connectPeerWatches()
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
-		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
+		l.env.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
 			PacketOut: seams.PacketOut, Random: seams.Random}
 	}
 	l.observer = observe.New(l.env)
 	concerns := newConcerns(l.env)
 	l.domains = domains.New(l.env, domains.Caller{PacketOut: seams.PacketOut, Random: seams.Random})
-	for _, c := range append(concerns, l.observer, l.domains) {
-		l.concerns = append(l.concerns, concern.Of(c))
+	for _, c := range append(concerns, l.observer.Concern, l.domains.Concern) {
+		l.concerns = append(l.concerns, c)
 		for _, k := range c.Kinds() {
-			l.queueByKind[k] = &queue{Kind: unit.KindOf(k), concern: concern.Of(c)}
+			l.queueByKind[k] = &queue{Kind: unit.KindOf(k), concern: c}
 		}
 	}
 	for _, k := range l.Kinds() {
@@ -223,8 +212,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 // Start begins the first dump of the switch and the host, and schedules the periodic audit. The agent writes nothing to
 // the node until that dump is loaded.
 func (l *Loop) Start() {
-	l.state.Graph.Wake = l.turns.Wake
-	l.state.SetFeatures(l.seams.Switch.Features())
+	l.env.Graph.Wake = l.turns.Wake
+	l.env.SetFeatures(l.seams.Switch.Features())
 	l.readiness.reported = boundary.Recovering
 	l.setForwarding(forwardingInterrupted)
 	l.conntrackAudit.requestAll() // the previous agent may have died before its audit
@@ -251,8 +240,8 @@ func (l *Loop) ShouldLeave() bool {
 // Leaving returns a MembersEvent that lists the live nodes without this node. Passing the event to Handle makes this
 // node give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
 func (l *Loop) Leaving() boundary.MembersEvent {
-	e := l.env.Tables.Members()
-	e.Alive = slices.DeleteFunc(e.Alive, func(n string) bool { return n == l.env.Cfg.NodeName })
+	e := l.env.Membership
+	e.Alive = slices.DeleteFunc(slices.Clone(e.Alive), func(n string) bool { return n == l.env.Cfg.NodeName })
 	e.Joined = false // With Joined, the event would mean that this node lacks the gossip key.
 	return e
 }
@@ -261,7 +250,7 @@ func (l *Loop) Leaving() boundary.MembersEvent {
 // it after passing the event from Leaving to Handle. It also returns true if the agent has not yet received the initial
 // state of the cluster and the node.
 func (l *Loop) Left() bool {
-	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
+	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, (*concern.Concern).Holds)
 }
 
 // Handle processes one event, such as a boundary.ObjectEvent, a *boundary.CNIRequest or a datapath.LinkEvent. For most
@@ -295,7 +284,7 @@ func (l *Loop) Handle(ev any) {
 		svc, _ := o.Object.(*corev1.Service)
 		if eg := serviceip.Egress(svc, serviceip.Agent); eg != nil {
 			l.apply(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: o.Key, Object: eg})
-		} else if l.env.Egresses[o.Key] != nil {
+		} else if l.env.Egresses.Has(o.Key) {
 			l.apply(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: o.Key})
 		}
 	}
@@ -337,7 +326,7 @@ func (l *Loop) apply(ev any) {
 func (l *Loop) turn() {
 	l.stats.Turns++
 	defer l.reportReadiness()
-	l.state.Graph.Settle()
+	l.env.Graph.Settle()
 	if !l.dumped {
 		// Marks, group IDs and the list of sandboxes are restored from the node, so render nothing before the first
 		// dump.
@@ -349,7 +338,7 @@ func (l *Loop) turn() {
 		return // Open vSwitch is busy, so render the next batch first
 	}
 	l.notifyRealised()
-	l.state.Graph.Settle() // the resulting updates may want objects that look like orphans now
+	l.env.Graph.Settle() // the resulting updates may want objects that look like orphans now
 	l.releaseOrphans()
 	l.checkRestored()
 	l.advanceFirstSync()
@@ -362,4 +351,4 @@ func (l *Loop) turn() {
 }
 
 // Env returns the loop's tables and Store, for queries. The caller must not modify them.
-func (l *Loop) Env() *tables.Env { return l.env }
+func (l *Loop) Env() *concern.Env { return l.env }

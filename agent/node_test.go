@@ -23,8 +23,8 @@ func TestNode(t *testing.T) {
 // hybrid traffic mode, in which replies to a remote Pod can bypass the tunnel.
 func TestNodeWithKernelDatapath(t *testing.T) {
 	n := rendertest.New(t, newConcerns)
-	n.Features.Datapath = "system"
-	n.Cfg.Traffic = config.Hybrid
+	n.SetFeatures(datapath.Features{Datapath: "system"})
+	n.Cfg.TrafficMode = config.Hybrid
 	n.Cfg.FastPath = true
 	usual := objectsOf(rendertest.New(t, newConcerns))
 	others := slices.DeleteFunc(objectsOf(n), func(o string) bool { return slices.Contains(usual, o) })

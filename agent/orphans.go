@@ -8,7 +8,6 @@ import (
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // releaseOrphans allows the Store to delete orphans: the flows, routes and other objects on the node that the agent
@@ -29,7 +28,7 @@ func (l *Loop) releaseOrphans() {
 
 	store := l.env.Store
 	isOnNode := func(k datapath.Key) bool { return store.Known(k) != nil }
-	owners := private.Of(pipeline.Of(l.env.Tables)).Owners(store.Unowned(), isOnNode)
+	owners := pipeline.Of(l.env.State).Owners(store.Unowned(), isOnNode)
 	isUnwanted := func(o datapath.Object) bool { return !owners.Of(o).Overlaps(unrendered) }
 	if n := l.reassignOrphans(store.OrphansWhere(isUnwanted)) + store.ReleaseOrphans(isUnwanted); n > 0 {
 		l.stats.Orphans += uint64(n)
@@ -46,7 +45,7 @@ func (l *Loop) unrenderedKinds() (kinds unit.KindSet) {
 		}
 	}
 	// Until the node's own ports and addresses are known, the units of most kinds render only a part of their objects.
-	hasBasics := l.state.View.Synced(state.Ports, state.Links, state.Addresses, state.OwnPorts)
+	hasBasics := l.env.View.Synced(state.Ports, state.Links, state.Addresses, state.OwnPorts)
 	if !hasBasics || kinds.Overlaps(unit.SetOf(unit.Host.Kind)) {
 		return unit.AllKinds
 	}

@@ -16,7 +16,7 @@ func (l *Loop) handlePacket(ev any) bool {
 	switch e := ev.(type) {
 	case pipeline.Answer:
 		l.domains.Answer(e)
-		l.state.Graph.Settle() // the report of the Pod's first packet may come before the next turn
+		l.env.Graph.Settle() // the report of the Pod's first packet may come before the next turn
 	case packetin.Held:
 		l.domains.Hold(e)
 	case packetin.Denied:

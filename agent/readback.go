@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/kubechains"
@@ -177,13 +177,13 @@ func (l *Loop) isExternalRemoval(ev any) bool {
 	case datapath.LinkEvent:
 		// The kernel deletes a link's routes when it goes down, even briefly, as when Open vSwitch sets its MAC
 		// address.
-		down := l.connected && !t.Up && l.env.Links[t.Name].Up
-		if l.env.AllSynced(tables.FactLinks) && t.Up && !l.env.Links[t.Name].Up && l.isCard(t.Name) {
+		down := l.connected && !t.Up && l.env.Links.Peek(t.Name).Up
+		if l.env.View.Synced(state.Links) && t.Up && !l.env.Links.Peek(t.Name).Up && l.isCard(t.Name) {
 			return true // the kernel does not report the deleted routes, and accepts them again only now
 		}
 		return (!t.Present || down) && wanted(host.Link{Name: t.Name}.Key())
 	case datapath.PortEvent:
-		return l.connected && t.OFPort == 0 && l.env.Ports[t.Name].OFPort != 0 &&
+		return l.connected && t.OFPort == 0 && l.env.Ports.Peek(t.Name).OFPort != 0 &&
 			wanted(datapath.Key{Kind: datapath.KindPort, Name: t.Name})
 	}
 	return false
@@ -246,7 +246,7 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	} else {
 		l.auditDue = true
 	}
-	l.state.SetFeatures(l.seams.Switch.Features()) // another version may have come up
+	l.env.SetFeatures(l.seams.Switch.Features()) // another version may have come up
 	// After a new dump, one bundle installs everything that is missing, so a partial pipeline never forwards.
 	l.env.Store.Forget(datapath.OnSwitch)
 	l.env.Store.Forget(datapath.IsEffect)
@@ -280,7 +280,7 @@ func (l *Loop) checkRestored() {
 	}
 	message := fmt.Sprintf(
 		"Open vSwitch was restarted: restored all flows, including those of %d Pods, %s after reconnecting",
-		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoringSince).Round(time.Millisecond))
+		l.env.Sandboxes.Len(), l.seams.Clock.Now().Sub(l.restoringSince).Round(time.Millisecond))
 	l.restoringSince = time.Time{}
 	l.env.Log.Info(message)
 	l.env.Cluster.Record(boundary.Ref{Kind: "Node", Name: l.env.Cfg.NodeName}, "Normal", "FlowsRestored", message)

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/state"
 	"towtank/datapath"
 )
 
@@ -74,13 +73,13 @@ func (l *Loop) reportReadiness() {
 	if l.connected && l.firstSync.done {
 		l.setForwarding(forwardingActive)
 	}
-	now := l.state.Impairment.Get()
+	now := l.env.Impairment.Get()
 	switch {
 	case r.forwarding == forwardingStopped:
 		now = boundary.Unable
-	case !l.connected || !l.firstSync.done || l.env.CutOff():
+	case !l.connected || !l.firstSync.done || l.env.View.CutOff():
 		now = boundary.Recovering
-	case state.IsStale(l.state.View):
+	case l.env.View.IsStale():
 		now = boundary.Stale
 	}
 	if now != r.reported && l.seams.SetReadiness != nil {

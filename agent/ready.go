@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/agent/concern"
 	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
@@ -60,8 +59,8 @@ func (l *Loop) NotServing() string {
 		return "Open vSwitch does not answer"
 	case l.vitalRefusal() != nil:
 		return "a datapath object that every Pod needs was refused: " + l.vitalRefusal().Error()
-	case l.env.CutOff():
-		return "Pods of other nodes cannot be reached: " + l.env.Features.NoTunnels
+	case l.env.View.CutOff():
+		return "Pods of other nodes cannot be reached: " + l.env.View.Features().NoTunnels
 	case !l.firstSync.done:
 		return "waiting for the node's flows and rules to be written"
 	}
@@ -89,7 +88,7 @@ func (l *Loop) missingSource() string {
 		return state.Restored
 	}
 	for _, q := range l.queues {
-		if source := concern.Missing(q.concern, q.Name); source != "" {
+		if source := q.concern.Missing(q.Name); source != "" {
 			return source
 		}
 	}

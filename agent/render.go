@@ -18,7 +18,7 @@ type queue struct {
 }
 
 // ready reports whether the inputs that the queue's kind of unit needs, such as API watches, have synced.
-func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
+func (q *queue) ready() bool { return q.concern.Missing(q.Name) == "" }
 
 // queueOf returns the queue for the kind of the named unit. It returns nil if the name does not belong to a unit, as
 // with the name of a conntrack flush.
@@ -58,7 +58,7 @@ func (l *Loop) render() (more bool) {
 		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) {
 			continue
 		}
-		if q.Paced && !l.pacing.allow(l, concern.Urgent(q.concern, q.Name)) {
+		if q.Paced && !l.pacing.allow(l, q.concern.Urgent(q.Name)) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.

@@ -9,7 +9,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/ctscan"
-	"towtank/lib/private"
 )
 
 // staleEntries is the result of one scan of the conntrack audit.
@@ -41,10 +40,10 @@ func (l *Loop) mustScanSwitch(networks ctscan.Scope) bool {
 	switch {
 	case networks.IsEmpty():
 		return false
-	case networks.IsEverything() || l.state.View.InKernel():
+	case networks.IsEverything() || l.env.View.InKernel():
 		return true
 	}
-	node := private.Of(pipeline.Of(l.env.Tables))
+	node := pipeline.Of(l.env.State)
 	isAffected := func(a netip.Addr) bool { return networks.Contains(a) && node.IsPod(a, l.env.Store.Wanted) }
 	effects := l.env.Store.DesiredWhere(func(k datapath.Key) bool { return k.Kind == datapath.KindConntrack })
 	return slices.ContainsFunc(effects, func(o datapath.Object) bool {
@@ -65,7 +64,7 @@ func (l *Loop) findStaleEntries(scope auditScope, withSwitch bool, done func(*st
 		r.ExitsOf = append(r.ExitsOf, device.V4.Addr(), device.V6.Addr())
 	}
 	found := &staleEntries{seen: map[datapath.Tuple]bool{}}
-	private.Of(&l.seams).ScanConntrack(r, func(b ctscan.Batch) { l.checkEntries(b, scope, found) }, func(err error) {
+	l.seams.ScanConntrack(r, func(b ctscan.Batch) { l.checkEntries(b, scope, found) }, func(err error) {
 		if l.turns.Stopped() {
 			return
 		}
@@ -79,18 +78,18 @@ func (l *Loop) findStaleEntries(scope auditScope, withSwitch bool, done func(*st
 // them, and those that an installed effect forbids.
 func (l *Loop) checkEntries(b ctscan.Batch, scope auditScope, found *staleEntries) {
 	store := l.env.Store
-	node := pipeline.Of(l.env.Tables)
+	node := pipeline.Of(l.env.State)
 	var effects []datapath.Op
 	seenKeys := map[datapath.Key]bool{}
 	for _, e := range b.Entries {
 		t := datapath.Tuple{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc,
 			Source: e.OrigSrc.Addr(), As: e.ReplyDst.Addr()}
-		hasMoved := private.Of(node).HasLeftItsDevice(e, b.Exits[e], l.hasAddressOn, store.Wanted)
+		hasMoved := node.HasLeftItsDevice(e, b.Exits[e], l.hasAddressOn, store.Wanted)
 		if hasMoved || node.HasStaleSource(e, store.Wanted) {
 			found.add(t)
 		}
 		if server := e.ReplySrc.Addr(); !found.hasFlowToPod && scope.inSwitch.Contains(server) {
-			found.hasFlowToPod = private.Of(node).IsPod(server, store.Wanted)
+			found.hasFlowToPod = node.IsPod(server, store.Wanted)
 		}
 		for _, k := range []datapath.Key{datapath.DestinationKey(e.Zone, e), datapath.SourceKey(t.Source)} {
 			if o := store.Known(k); o != nil && !seenKeys[k] && datapath.Equal(o, store.Wanted(k)) {

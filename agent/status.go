@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/concern"
 )
 
 // Status is a snapshot of the loop's progress, for probes, for operators, and for tests that wait until the agent is
@@ -74,14 +73,14 @@ func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.queueByKind))
 func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
-		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported, NotReady: maps.Clone(l.env.Readiness),
+		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported, NotReady: maps.Clone(l.env.Membership.Readiness),
 		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
-		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
-		Isolated: l.env.Isolated, Claims: append([]boundary.Claim{}, l.env.Claims...),
+		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Membership.Alive), Encryption: l.encryption(),
+		Isolated: l.env.Membership.Isolated, Claims: append([]boundary.Claim{}, l.env.Membership.Claims...),
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {
-			if !c.Ready(k) || concern.Waits(c, k) != "" {
+			if !c.Ready(k) || c.Waits(k) != "" {
 				s.Unheard = append(s.Unheard, k)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/state"
-	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
 )
@@ -41,7 +41,7 @@ func isAntreaObject(o datapath.Object) bool {
 // addsOwnPort reports whether op creates a gateway or tunnel port that Antrea did not have. Such an op cannot wait for
 // the batch of writes that replaces Antrea's flows, because the new flows need the port's number.
 func addsOwnPort(op datapath.Op) bool {
-	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, tables.HostUnit)
+	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, unit.HostUnit)
 }
 
 // mayTakeOver reports whether the agent may start or continue to manage the bridge, given the switch dump sw. It
@@ -61,7 +61,7 @@ func (l *Loop) awaitTakeover() {
 		return
 	}
 	decide := func(found []string, err error) {
-		if source := l.state.View.Missing(l.takeoverSources()...); source != "" {
+		if source := l.env.View.Missing(l.takeoverSources()...); source != "" {
 			l.readErr = errors.New(state.WaitingMessage(source))
 			l.seams.Clock.AfterFunc(readRetry, boundary.Work, l.awaitTakeover)
 			return
@@ -96,11 +96,11 @@ func (l *Loop) takeoverSources() []string {
 // agent's own tables show them. It looks for Antrea's WireGuard device, and for NetworkPolicies if this agent does not
 // enforce them.
 func (l *Loop) knownProtections() (found []string) {
-	if l.env.Links["antrea-wg0"].Present {
+	if l.env.Links.Peek("antrea-wg0").Present {
 		found = append(found, "encryption (the WireGuard device antrea-wg0)")
 	}
 	if mode := l.env.Cfg.NetworkPolicy; mode != config.PolicyEnforce {
-		for _, key := range slices.Sorted(maps.Keys(l.env.NetworkPolicies)) {
+		for _, key := range slices.Sorted(maps.Keys(l.env.NetworkPolicies.All())) {
 			found = append(found, fmt.Sprintf("NetworkPolicy %s (networkPolicy is %s)", key, mode))
 		}
 	}

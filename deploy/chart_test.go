@@ -14,7 +14,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config/settings"
-	"towtank/agent/shell/daemon"
 	"towtank/lib/version"
 )
 
@@ -90,8 +89,8 @@ func TestChartValues(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "settings.yaml")
 	g.Expect(os.WriteFile(file, []byte(files.Data["settings.yaml"]), 0o600)).To(Succeed())
-	g.Expect(daemon.ReadSettings(file)).To(And(HaveField("ServiceCIDRs", HaveLen(2)), HaveField("MTU", 9000),
-		HaveField("NetworkPolicy", daemon.Mode("off"))))
+	g.Expect(settings.Read(file)).To(And(HaveField("ServiceCIDRs", HaveLen(2)), HaveField("MTU", 9000),
+		HaveField("NetworkPolicy", "off")))
 	var chain struct{ Plugins []struct{ Type string } }
 	g.Expect(json.Unmarshal([]byte(files.Data["10-towtank.conflist"]), &chain)).To(Succeed())
 	g.Expect(chain.Plugins).To(HaveExactElements(HaveField("Type", "towtank-cni"), HaveField("Type", "portmap"),

@@ -19,7 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/shell/daemon"
+	"towtank/agent/config/settings"
 	"towtank/deploy"
 	"towtank/sim/kube"
 )
@@ -104,7 +104,7 @@ func TestConfigMap(t *testing.T) {
 	if err := os.WriteFile(path, []byte(files["settings.yaml"]), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, err := daemon.ReadSettings(path)
+	s, err := settings.Read(path)
 	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents discover the CIDRs
 		t.Errorf("settings: %+v, %v", s, err)
 	}

@@ -31,11 +31,12 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
 	"towtank/agent/shell/antrea"
 	"towtank/agent/shell/controller"
 	"towtank/agent/shell/daemon"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/deploy"
 	"towtank/e2e/apiserver"
@@ -180,7 +181,7 @@ func TestAgentRights(t *testing.T) {
 	started := make(chan error, 1)
 	go func() {
 		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Kube: k, CRD: crd, Recorder: recorder,
-			Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}}, Log: klog.Background(), Database: "/nowhere"})
+			Settings: &settings.File{ServiceCIDRs: []netip.Prefix{}}, Log: klog.Background(), Database: "/nowhere"})
 	}()
 	s.waitForAccess(t, "n1", "get", "nodes")
 	s.waitForAccess(t, "n1", "list", "servicecidrs")
@@ -273,7 +274,7 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 	}
 	q.Post(func() {
 		a.loop.Start()
-		for _, kind := range []string{tables.FactPorts, tables.FactLinks, tables.FactAddresses} {
+		for _, kind := range []string{state.Ports, state.Links, state.Addresses} {
 			a.loop.Handle(boundary.SyncedEvent{Kind: kind})
 		}
 		for _, ip := range []string{"192.0.2.11", "192.0.2.50", "192.0.2.51"} {

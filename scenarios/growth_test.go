@@ -33,7 +33,7 @@ func TestStateDoesNotOutliveObjects(t *testing.T) {
 
 func compareRounds(t *testing.T, variant string) {
 	few := sizesAfterRounds(t, variant, "2")
-	if few["tables.Tables.Nodes"] == 0 || few["pools.Controller.synced"] == 0 {
+	if few["state.State.Nodes"] == 0 || few["pools.Controller.synced"] == 0 {
 		t.Fatalf("the state of the agents and the controller was not found: %v", few)
 	}
 	for field, size := range sizesAfterRounds(t, variant, "5") {

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/ovs"
 )
@@ -21,8 +20,9 @@ type Branch struct {
 
 	buckets [maxChoices]int // the index of the chosen bucket in each group on the path
 
-	//lint:ignore U1000 private.Of uses it
-	branchPart
+	// Chosen is set if a switch has chosen a bucket for the connection, even if there was only one. It is not set if
+	// session affinity has decided instead.
+	Chosen bool
 }
 
 // maxChoices is the maximum number of OpenFlow groups on one connection's path in which World.Branches tries every
@@ -83,7 +83,7 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		}
 		if !taken[actions] {
 			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
-			private.Of(&b).Chosen = chose
+			b.Chosen = chose
 			for i, chosen := range choices[:depth] {
 				b.buckets[i] = chosen.bucket
 			}

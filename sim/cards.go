@@ -15,8 +15,7 @@ import (
 // This file builds the networks that are not VLANs, and connects the nodes' second cards to them. See underlay.Network.
 
 // AddSeparateNetwork adds the network nw on a link of its own. It ignores nw.Router, and assigns that address itself.
-func (p privateWorld) AddSeparateNetwork(nw underlay.Network) error {
-	w := p.world
+func (w *World) AddSeparateNetwork(nw underlay.Network) error {
 	if w.nets[nw.Name] != nil {
 		return fmt.Errorf("network %s exists", nw.Name)
 	}
@@ -37,7 +36,7 @@ func (p privateWorld) AddSeparateNetwork(nw underlay.Network) error {
 }
 
 // SeparateNetworks returns the networks from AddSeparateNetwork.
-func (p privateWorld) SeparateNetworks() underlay.Networks { return p.world.separateNets }
+func (w *World) SeparateNetworks() underlay.Networks { return w.separateNets }
 
 // newRouter creates the router between the nodes' subnet and the network nw.
 func (w *World) newRouter(nw underlay.Network) (*host.Netns, error) {

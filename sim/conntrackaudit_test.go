@@ -26,7 +26,7 @@ func (d *conntrackDumps) Write(line []byte) (int, error) {
 func dumpCountingWorld(t *testing.T, manifest string) (*World, *conntrackDumps) {
 	t.Helper()
 	dumps := &conntrackDumps{}
-	w, err := New(Options{Seed: 1, LogTo: dumps})
+	w, err := New(optionsWith(func(o *Options) { o.LogTo = dumps }))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/groups"
 	"towtank/agent/pools"
-	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -23,7 +22,6 @@ func (w *World) Controller() *Node {
 		w.controllerNode = &Node{
 			world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{},
 		}
-		private.Of(w.controllerNode).node = w.controllerNode
 	}
 	return w.controllerNode
 }

@@ -5,7 +5,6 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
-	"towtank/lib/private"
 )
 
 // scanBatchSize is small, so that scenarios have scans with several batches.
@@ -35,7 +34,7 @@ func (p *proc) scanKernel(r ctscan.Request, visit func(ctscan.Batch), done func(
 			for _, e := range part {
 				var exits []string
 				if r.NeedsExits(e) {
-					exits = private.Of(n.ns).Exits(e, r.Ingress)
+					exits = n.ns.Exits(e, r.Ingress)
 				}
 				b.Add(e, exits)
 			}

@@ -37,7 +37,7 @@ func (w *World) SetEncryption(n *Node, mode string) error {
 }
 
 func (o *Options) checkEncryption(mode string) error {
-	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode, ClusterCIDRs: ClusterCIDRsWith(mode, nil)}
+	c := config.Config{TrafficMode: o.TrafficMode, Encryption: mode, ClusterCIDRs: ClusterCIDRsWith(mode, nil)}
 	if c.Encrypts() && o.Datapath != modes.KernelDatapath {
 		return fmt.Errorf("encryption %s needs the option datapath=kernel", mode)
 	}

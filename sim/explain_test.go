@@ -40,7 +40,9 @@ func egressStatus(w *World) v1beta1.EgressStatus {
 func TestLogExplainsMoves(t *testing.T) {
 	g := NewWithT(t)
 	var log strings.Builder
-	w := egressCluster(t, Options{AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
+	w := egressCluster(t, optionsWith(func(o *Options) {
+o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+}))
 	g.Expect(egressStatus(w).EgressNode).To(Equal("n3"))
 	g.Expect(w.Kube.ChangeLabels("Node", "", "n3", nil, []string{"egress"})).To(Succeed())
 	settle(t, w)
@@ -71,7 +73,9 @@ func TestLogExplainsMoves(t *testing.T) {
 func TestLogNamesTheGrace(t *testing.T) {
 	g := NewWithT(t)
 	var log strings.Builder
-	w := egressCluster(t, Options{AgentGrace: 5 * time.Minute, AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
+	w := egressCluster(t, optionsWith(func(o *Options) {
+o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+}))
 	g.Expect(w.AgentOp(w.Node("n3"), "kill")).To(Succeed())
 	g.Expect(w.Advance(time.Minute)).To(Succeed())
 	g.Expect(log.String()).To(MatchRegexp(`n2 I "Lost member" node="n3" reason=.*keeps its addresses.*agentGrace`))
@@ -82,18 +86,21 @@ func TestEgressReportsTunnelsThatLeadNowhere(t *testing.T) {
 	g := NewWithT(t)
 	noTunnel := ContainElement(And(
 		HaveField("Reason", "NoTunnel"), HaveField("Message", ContainSubstring("no bridge of Open vSwitch"))))
-	w := egressCluster(t, Options{Traffic: "hybrid", PlainUplinks: true})
+	w := egressCluster(t, optionsWith(func(o *Options) {
+o.TrafficMode = "hybrid"
+o.PlainUplinks = true
+}))
 	g.Expect(egressStatus(w).Conditions).To(noTunnel)
 	g.Expect(w.Kube.Events(kube.KindEgress, "", "web")).To(noTunnel)
 
-	w = egressCluster(t, Options{Traffic: "hybrid"})
+	w = egressCluster(t, optionsWith(func(o *Options) { o.TrafficMode = "hybrid" }))
 	g.Expect(egressStatus(w).Conditions).NotTo(noTunnel)
 }
 
 // With one pool for each zone, the condition of each address has its own holder's report.
 func TestSplitEgressReportsItsSubnets(t *testing.T) {
 	g := NewWithT(t)
-	w := egressCluster(t, Options{})
+	w := egressCluster(t, optionsWith())
 	g.Expect(w.Kube.Apply([]byte(`
 apiVersion: crd.antrea.io/v1beta1
 kind: ExternalIPPool
@@ -115,7 +122,9 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [pool, far]}
 
 func TestLogNamesWhatCNIGCRemoves(t *testing.T) {
 	var log strings.Builder
-	w := egressCluster(t, Options{AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
+	w := egressCluster(t, optionsWith(func(o *Options) {
+o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+}))
 	loopOf(w.Node("n1").agent).Handle(&boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: "towtank", Reply: func(boundary.CNIReply) {},
 	})

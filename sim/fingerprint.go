@@ -36,8 +36,8 @@ func (n *Node) canonicalNames() *strings.Replacer {
 		return strings.NewReplacer()
 	}
 	env := loopOf(n.agent).Env()
-	for _, unit := range slices.Sorted(maps.Keys(env.Sandboxes)) {
-		s := env.Sandboxes[unit]
+	for _, unit := range slices.Sorted(maps.Keys(env.Sandboxes.All())) {
+		s := env.Sandboxes.Peek(unit)
 		pod := s.PodKey()
 		pairs[s.HostIf] = "IF(" + pod + ")"
 		pairs[s.MAC] = "MAC(" + pod + ")"
@@ -45,7 +45,7 @@ func (n *Node) canonicalNames() *strings.Replacer {
 		pairs["towtank-container-id="+s.ContainerID] = "towtank-container-id=CID"
 		pairs["towtank-netns="+s.ContainerID] = "towtank-netns=CID"
 		pairs[fmt.Sprintf("towtank-age=%d", s.Age)] = "towtank-age=AGE"
-		if of := env.OFPort(s.HostIf); of != 0 {
+		if of := env.Ports.Peek(s.HostIf).OFPort; of != 0 {
 			for _, end := range []string{",", " "} {
 				for _, before := range []string{"in_port=", "output:"} {
 					pairs[fmt.Sprint(before, of, end)] = before + "PORT(" + pod + ")" + end

@@ -24,8 +24,7 @@ const gatewayVLANLink = "vlan"
 
 // AddGateway adds a subnet on the nodes' uplinks, and a router with the given address and prefix length. A vlan of 0
 // means that the subnet is untagged.
-func (p privateWorld) AddGateway(name string, address netip.Prefix, vlan int) error {
-	w := p.world
+func (w *World) AddGateway(name string, address netip.Prefix, vlan int) error {
 	if w.nets[name] != nil {
 		return fmt.Errorf("network %s exists", name)
 	}

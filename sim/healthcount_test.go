@@ -9,7 +9,7 @@ import (
 
 // Load balancers use the count as the node's weight.
 func TestHealthCheckCountsDualStackPodsOnce(t *testing.T) {
-	w, err := New(Options{Seed: 1, V4: true, V6: true})
+	w, err := New(optionsWith(func(o *Options) { o.V6 = true }))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,18 +3,19 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	discoveryv1 "k8s.io/api/discovery/v1"
+
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/inspect"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/lib/spelling"
 	"towtank/sim/dryrun"
 	"towtank/sim/effects"
@@ -69,7 +70,7 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 			strings.Join(known, ", "))
 	}
 	defer n.checkLinks()
-	return private.Of(n.ns).ExecTyped(command)
+	return n.ns.ExecTyped(command)
 }
 
 // hostTools are the commands that World.Exec accepts, besides the OVS tools.
@@ -94,7 +95,7 @@ func (w *World) ExecPod(key, command string) (string, error) {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
 	w.tampered = append(w.tampered, key)
-	return private.Of(s.Net).ExecTyped(command)
+	return s.Net.ExecTyped(command)
 }
 
 // DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. section is "switch", "host", or
@@ -222,12 +223,10 @@ func Kinds() []kube.Kind {
 // operations reveal state that the running agent has lost or confused.
 //
 // The result is empty if no agent has run, or while the agent is handing an IP address over to another node.
-func (n *Node) DryRestart() ([]datapath.Op, error) { return privateNode{n}.DryRestartWithLateWatch("") }
-
-// DryRestartWithLateWatch is like DryRestart, but the watch of the given kind, such as "Egress", syncs only after the
-// new agent has done all that it can do without that watch.
-func (p privateNode) DryRestartWithLateWatch(kind string) ([]datapath.Op, error) {
-	n := p.node
+//
+// Unless lateKind is "", the watch of that kind, such as "Egress", syncs only after the new agent has done all that it
+// can do without that watch.
+func (n *Node) DryRestart(lateKind string) ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
@@ -239,22 +238,21 @@ func (p privateNode) DryRestartWithLateWatch(kind string) ([]datapath.Op, error)
 	if loopOf(n.agent).Observed() { // a client that watches connections would also watch the new agent
 		cfg.FlowLog = config.FlowLogAll
 	}
-	received := &tables.Tables{
-		Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
-		Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
-		NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
-		EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
-		Claims: t.members.Claims, Isolated: t.members.Isolated, Unattended: t.members.Unattended,
-		WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
+	objects := dryrun.Objects{
+		Services: t.Services, Slices: map[string]*discoveryv1.EndpointSlice{}, Nodes: t.Nodes, Pods: t.Pods,
+		Peers: t.Peers, Namespaces: t.Namespaces, Egresses: t.Egresses, EgressGroups: t.Groups, Pools: t.Pools,
+		IPPools: t.IPPools, NetworkPolicies: t.Policies, ClusterPolicies: t.ClusterPolicies,
 	}
-	private.Of(received).LastMembers = t.members
-	dry := dryrun.Node{
+	//determinism:ignore a slice belongs to one Service, so its key comes once
+	for _, ofService := range t.Slices {
+		maps.Copy(objects.Slices, ofService)
+	}
+	members := t.members
+	members.Missed = false
+	return dryrun.Restart(dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received,
-	}
-	private.Of(&dry).Late = kind
-	private.Of(&dry).ProbeRouter = n.agent.knownRouterStates
-	return dryrun.Restart(dry)
+		Facts: n.sendFacts, Objects: objects, Members: members, Late: lateKind, ProbeRouter: n.agent.knownRouterStates,
+	})
 }
 
 // Desired returns the objects that the node's agent wants installed, sorted by key.

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/journey"
 	"towtank/sim/packet"
@@ -62,13 +61,13 @@ func (t *traffic) recordDropsOf(ns *host.Netns, node string, inPod bool) {
 		d.InPod = inPod
 		return d
 	}
-	private.Of(ns).OnDrop = func(p *packet.Packet, d journey.Drop) {
+	ns.OnDrop = func(p *packet.Packet, d journey.Drop) {
 		// Unlike flightOf, accept a reply that has no route, and so has no Ethernet header yet.
 		if f := t.cur; f != nil && p.Trace == f.id && p.EthType != packet.EthARP {
 			f.setDrop(p, locate(d))
 		}
 	}
-	private.Of(ns).OnDiversion = func(p *packet.Packet, d journey.Drop) {
+	ns.OnDiversion = func(p *packet.Packet, d journey.Drop) {
 		if f := t.flightOf(p); f != nil {
 			f.journey.Diversion = locate(d)
 		}

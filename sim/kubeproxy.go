@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"towtank/datapath/kubeproxy"
-	"towtank/lib/private"
 	"towtank/sim/effects"
 )
 
@@ -15,7 +14,7 @@ type kubeProxySeam struct{ p *proc }
 // Listens treats a running Program named kube-proxy as a listener, because a Program opens no sockets.
 func (k kubeProxySeam) Listens(done func(bool, error)) {
 	n := k.p.node
-	listens := privateNode{n}.ProgramName() == "kube-proxy"
+	listens := n.ProgramName() == "kube-proxy"
 	for _, port := range []uint16{kubeproxy.MetricsPort, kubeproxy.HealthPort} {
 		listens = listens || n.hasWildcardListener(port)
 	}
@@ -23,7 +22,7 @@ func (k kubeProxySeam) Listens(done func(bool, error)) {
 }
 
 func (k kubeProxySeam) Find(done func(*kubeproxy.Leftovers, error)) {
-	found := kubeproxy.Find(private.Of(k.p.node.ns).KubeProxyState())
+	found := kubeproxy.Find(k.p.node.ns.KubeProxyState())
 	k.p.post("kube-proxy's leftovers", func() { done(found, nil) })
 }
 

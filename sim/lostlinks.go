@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/netip"
 
-	"towtank/lib/private"
 	"towtank/sim/underlay"
 )
 
@@ -23,7 +22,7 @@ func (n *Node) apiLink() string {
 }
 
 func (n *Node) isLinkDown(link string) bool {
-	card, _ := private.Of(n.ns).CardOf(link)
+	card, _ := n.ns.CardOf(link)
 	return card == ""
 }
 
@@ -55,15 +54,15 @@ func (w *World) lacksLink(from, to string) bool {
 
 // HasLostLink reports whether a command has taken down the link by which the node reaches the other nodes or the API
 // server.
-func (p privateNode) HasLostLink() bool {
-	return p.node.world.lostLinksByNode[p.node.name] != lostLinks{}
+func (n *Node) HasLostLink() bool {
+	return n.world.lostLinksByNode[n.name] != lostLinks{}
 }
 
 // restoreLinks brings up the links that HasLostLink reports. Like a network manager, it also restores the addresses and
 // routes that Linux has deleted with them.
 func (n *Node) restoreLinks() error {
 	w := n.world
-	if !private.Of(n).HasLostLink() {
+	if !n.HasLostLink() {
 		return nil
 	}
 	n.ByHand()

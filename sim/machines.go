@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -95,7 +94,6 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 	switch {
 	case n == nil:
 		n := &Node{world: w, name: name, mac: macOf(name)}
-		private.Of(n).node = n
 		return n, nil
 	case !n.removed:
 		return nil, fmt.Errorf("node %s exists", name)
@@ -121,7 +119,6 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 		nodeConfig:      n.nodeConfig,
 		encryption:      encryption{ticking: n.encryption.ticking},
 	}
-	private.Of(n).node = n
 	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
 		if err := w.fabric.Detach(spare); err != nil {
 			return nil, err

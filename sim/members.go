@@ -8,7 +8,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/membership"
-	"towtank/lib/private"
 	"towtank/sim/gossip"
 	"towtank/sim/ovs"
 )
@@ -83,7 +82,7 @@ func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 		return false, false
 	case !w.connected(from, to) || !a.ovsUp || !b.ovsUp || !b.hasFlows():
 		return false, true
-	case !slices.ContainsFunc(a.podCIDRs, private.Of(b.ns).HasRouteTo):
+	case !slices.ContainsFunc(a.podCIDRs, b.ns.HasRouteTo):
 		return false, isRouted // A real agent counts a forced ping as sent only after a first reply.
 	}
 	return true, true
@@ -104,8 +103,7 @@ type olderAgent struct {
 
 // RestartAtLevel restarts the agent of node n, or starts it, with an older protocol level: "2", "3" or "4". The agent
 // and its peers then follow the rules that the release with this level requires. The next restart ends that.
-func (p privateWorld) RestartAtLevel(n *Node, level string) error {
-	w := p.world
+func (w *World) RestartAtLevel(n *Node, level string) error {
 	if !slices.Contains(membership.OlderLevels, membership.Level(level)) {
 		return fmt.Errorf("protocol level %q: want one of %v", level, membership.OlderLevels)
 	}
@@ -114,10 +112,10 @@ func (p privateWorld) RestartAtLevel(n *Node, level string) error {
 }
 
 // Members returns the last gossip event that the node's agent has received.
-func (p privateNode) Members() boundary.MembersEvent { return p.node.Told().members }
+func (n *Node) Members() boundary.MembersEvent { return n.Told().members }
 
 // SeesOlderLevel reports whether the node's agent knows of a member whose protocol level has no grades.
-func (p privateNode) SeesOlderLevel() bool { return p.node.Told().members.WithoutGrades }
+func (n *Node) SeesOlderLevel() bool { return n.Told().members.WithoutGrades }
 
 // protocolLevel returns the protocol level of the node's latest agent, or "" for the level of this release.
 func (n *Node) protocolLevel() string {

@@ -10,7 +10,7 @@ import (
 // Each event lists all members. With one for each pair of nodes, a large cluster would cost the cube of its size.
 func TestLargeClusterBatchesMemberEvents(t *testing.T) {
 	const nodes, most = maxSmallClusterNodes + 8, 8
-	w, err := New(Options{Seed: 1})
+	w, err := New(optionsWith())
 	if err != nil {
 		t.Fatal(err)
 	}

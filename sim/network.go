@@ -63,8 +63,7 @@ func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 
 // VLANsOf returns the VLAN IDs of the networks from AddNetwork that contain the given address. If there is no such
 // network, it returns only 0, which stands for the untagged network.
-func (p privateWorld) VLANsOf(a netip.Addr) (vlans []int) {
-	w := p.world
+func (w *World) VLANsOf(a netip.Addr) (vlans []int) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if n := w.nets[name]; n.cidr.Contains(a) {
 			vlans = append(vlans, int(n.vlan))

@@ -96,8 +96,6 @@ type Node struct {
 	managementIPs     []netip.Addr    // see InternalIPs
 	settingsOff       map[string]bool // see SwitchSetting
 
-	//lint:ignore U1000 private.Of uses it
-	nodePart
 }
 
 // Name returns the node's name.
@@ -336,7 +334,7 @@ func (n *Node) listen() {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
 	}
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
-	if up := n.ns.Link(Uplink); up != nil && config.Traffic(n.world.opts.Traffic) != config.NoEncap {
+	if up := n.ns.Link(Uplink); up != nil && n.world.opts.TrafficMode != config.NoEncap {
 		up.Take = n.tunnels.interceptFrame
 		up.Unfiltered = n.tunnels.endsInBridge
 	}

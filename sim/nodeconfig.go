@@ -8,7 +8,6 @@ import (
 	"towtank/agent/boundary/restart"
 	"towtank/agent/config"
 	"towtank/agent/config/nodeconfig"
-	"towtank/agent/config/settings"
 	"towtank/agent/services/conntrack"
 	"towtank/sim/underlay"
 )
@@ -84,7 +83,7 @@ func (n *Node) retryStart() {
 
 // tuneConntrack tunes the kernel's conntrack table as a starting agent does, unless the options disable that.
 func (n *Node) tuneConntrack() {
-	if o := &n.world.opts; o.NoProxyAll || o.NoTuneConntrack {
+	if o := &n.world.opts; !o.ProxyAll || !o.TuneConntrack {
 		return
 	}
 	if err := conntrack.Tune(n.ns, processors); err != nil {
@@ -131,6 +130,7 @@ func (n *Node) config() *config.Config {
 	o := n.world.opts
 	l := n.nodeConfig
 	c := &config.Config{
+		Settings:    o.Settings,
 		NodeName:    n.name,
 		PodCIDRs:    l.PodCIDRs,
 		TransportV4: l.TransportV4,
@@ -141,8 +141,6 @@ func (n *Node) config() *config.Config {
 		GossipPort:  gossipPort,
 		Thresholds:  o.Thresholds,
 	}
-	settings.Copy(c, &o)
-	c.MaxEgressIPsPerNode = max(o.MaxEgressIPsPerNode, 0)
 	// A scenario can change these settings on single nodes.
 	c.NoSNAT = l.NoSNAT
 	c.TransportInterface = l.TransportInterface

@@ -109,7 +109,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 }
 
 func BenchmarkPeek(b *testing.B) {
-	w, err := New(Options{})
+	w, err := New(optionsWith())
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -71,8 +70,8 @@ func (p *proc) watchPeersIn(namespaces []string) {
 
 // setPeerWatches records that the agent watches the Pods of the given Namespaces, and forgets all other peers.
 func (t *Told) setPeerWatches(namespaces []string) {
-	lists := private.Of(t).PeerLists.WithWatches(namespaces)
-	private.Of(t).PeerLists = lists
+	lists := t.PeerLists.WithWatches(namespaces)
+	t.PeerLists = lists
 	if len(namespaces) == 0 {
 		t.Peers = nil
 		return
@@ -135,8 +134,7 @@ func (p *proc) finishPeerList(namespace string) {
 		synced = boundary.SyncedEvent{Kind: boundary.KindPeerPod}
 	}
 	p.record(synced)
-	received := private.Of(p.received)
-	received.PeerLists = received.PeerLists.WithList(namespace)
+	p.received.PeerLists = p.received.PeerLists.WithList(namespace)
 	p.received.Peers = maps.Clone(p.received.Peers)
 	p.handle(synced)
 }

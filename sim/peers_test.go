@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/config/settings/settingstest"
 )
 
 func applyYAML(tb testing.TB, w *World, format string, args ...any) {
@@ -21,8 +20,7 @@ func applyYAML(tb testing.TB, w *World, format string, args ...any) {
 // tenantWorld has the Namespaces t0, t1 and so on, with podsEach Pods each. Only one Pod, in t0, is on the node n1.
 func tenantWorld(tb testing.TB, byNamespace bool, namespaces, podsEach int) *World {
 	tb.Helper()
-	options := Options{Seed: 1, WatchByNamespace: byNamespace}
-	settingstest.TurnOnDefaults(&options)
+	options := optionsWith(func(o *Options) { o.WatchByNamespace = byNamespace })
 	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)

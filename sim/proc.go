@@ -12,9 +12,8 @@ import (
 	"towtank/agent"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )
@@ -116,9 +115,9 @@ func (w *World) startAgent(n *Node) {
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
 		WatchPeersIn: p.namespaceWatchSeam(),
 	}
-	private.Of(&seams).KubeProxy = kubeProxySeam{p}
-	private.Of(&seams).WatchRouter = p.watchRouter
-	private.Of(&seams).ScanConntrack = p.scanConntrack
+	seams.KubeProxy = kubeProxySeam{p}
+	seams.WatchRouter = p.watchRouter
+	seams.ScanConntrack = p.scanConntrack
 	loop, err := agent.New(cfg, seams)
 	if err != nil {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
@@ -234,19 +233,19 @@ func (n *Node) sendFacts(handle func(any)) {
 			handle(datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
 		}
 	}
-	handle(boundary.SyncedEvent{Kind: tables.FactPorts})
+	handle(boundary.SyncedEvent{Kind: state.Ports})
 	for _, l := range n.ns.Links() {
-		handle(datapath.LinkEvent{Name: l.Name(), Up: private.Of(n.ns).IsRunning(l), Present: true})
+		handle(datapath.LinkEvent{Name: l.Name(), Up: n.ns.IsRunning(l), Present: true})
 		for _, a := range l.Addresses() {
 			handle(datapath.AddressEvent{Addr: a.Addr(), Link: l.Name(), Present: true})
 		}
 	}
-	handle(private.Of(n.ns).Networks())
+	handle(n.ns.Networks())
 	if e := n.ns.WireGuard(); e.PublicKey != "" {
 		handle(e)
 	}
-	handle(boundary.SyncedEvent{Kind: tables.FactLinks})
-	handle(boundary.SyncedEvent{Kind: tables.FactAddresses})
+	handle(boundary.SyncedEvent{Kind: state.Links})
+	handle(boundary.SyncedEvent{Kind: state.Addresses})
 	if !n.ovsUp {
 		handle(datapath.DisconnectEvent{})
 	}

@@ -53,11 +53,11 @@ func (n *Node) Process() *Process {
 func (p *Process) Stop() { p.end() }
 
 // ProgramName returns the name of the Program that runs on the node, or "" if none does.
-func (p privateNode) ProgramName() string {
-	if p.node.process == nil || p.node.process.dead {
+func (n *Node) ProgramName() string {
+	if n.process == nil || n.process.dead {
 		return ""
 	}
-	return p.node.world.program.Name
+	return n.world.program.Name
 }
 
 // Options returns the options of the cluster.

@@ -22,10 +22,10 @@ const proxyHealthRetry = 10 * time.Second
 // how kubeProxySeam.Listens tells them from the agent.
 func (p *proc) serveProxyHealth() {
 	n := p.node
-	if n.world.opts.NoProxyAll || n.world.opts.ServiceProxyName != "" {
+	if !n.world.opts.ProxyAll || n.world.opts.ServiceProxyName != "" {
 		return
 	}
-	if (privateNode{n}).ProgramName() == "kube-proxy" || n.hasWildcardListener(kubeproxy.HealthPort) {
+	if (n).ProgramName() == "kube-proxy" || n.hasWildcardListener(kubeproxy.HealthPort) {
 		clockSeam{p}.AfterFunc(proxyHealthRetry, boundary.Background, p.serveProxyHealth)
 		return
 	}

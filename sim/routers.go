@@ -7,7 +7,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/boundary/routerprobe"
-	"towtank/lib/private"
 	"towtank/sim/underlay"
 )
 
@@ -40,7 +39,7 @@ func (p *proc) watchRouter(hop routerprobe.NextHop, interval time.Duration, repo
 	}
 }
 
-func (r *routerWatch) state() routerprobe.Result { return private.Of(r.proc.node).RouterState(r.hop) }
+func (r *routerWatch) state() routerprobe.Result { return r.proc.node.RouterState(r.hop) }
 
 // schedule starts a probe after the given delay.
 func (r *routerWatch) schedule(delay time.Duration, class boundary.TimerClass) {
@@ -89,19 +88,19 @@ func (p *proc) knownRouterStates(hop routerprobe.NextHop) []routerprobe.Result {
 	if readiness := p.received.Readiness[p.node.name]; readiness == boundary.NoRouter || readiness == boundary.NoLink {
 		return []routerprobe.Result{routerprobe.Replies, routerprobe.Silent}
 	}
-	return []routerprobe.Result{privateNode{p.node}.RouterState(hop)}
+	return []routerprobe.Result{p.node.RouterState(hop)}
 }
 
 // RouterState returns the result that a probe of the routers of hop would have on the node now.
-func (p privateNode) RouterState(hop routerprobe.NextHop) routerprobe.Result {
+func (n *Node) RouterState(hop routerprobe.NextHop) routerprobe.Result {
 	hops := []routerprobe.NextHop{hop}
 	if hop.Router.IsUnspecified() {
-		hops = p.node.defaultHops(hop)
+		hops = n.defaultHops(hop)
 	}
 	switch {
 	case len(hops) == 0:
 		return routerprobe.Absent
-	case slices.ContainsFunc(hops, func(h routerprobe.NextHop) bool { return p.Resolves(h.Link, 0, h.Router) }):
+	case slices.ContainsFunc(hops, func(h routerprobe.NextHop) bool { return n.Resolves(h.Link, 0, h.Router) }):
 		return routerprobe.Replies
 	}
 	return routerprobe.Silent
@@ -110,7 +109,7 @@ func (p privateNode) RouterState(hop routerprobe.NextHop) routerprobe.Result {
 // defaultHops returns the next hops of the default routes that apply to hop, whose Router is unspecified.
 func (n *Node) defaultHops(hop routerprobe.NextHop) []routerprobe.NextHop {
 	var all, onLink []routerprobe.NextHop
-	for _, route := range private.Of(n.ns).MainRoutes(netip.PrefixFrom(hop.Router, 0)) {
+	for _, route := range n.ns.MainRoutes(netip.PrefixFrom(hop.Router, 0)) {
 		if !route.Via.IsValid() {
 			continue
 		}
@@ -128,17 +127,16 @@ func (n *Node) defaultHops(hop routerprobe.NextHop) []routerprobe.NextHop {
 
 // Resolves reports whether a router would reply to an ARP request or a neighbour solicitation that the node sends on
 // the named link. The argument tag is a VLAN ID for a link that is not a VLAN device itself, or 0.
-func (p privateNode) Resolves(link string, tag uint16, router netip.Addr) bool {
-	n := p.node
-	card, vlan := private.Of(n.ns).CardOf(link)
+func (n *Node) Resolves(link string, tag uint16, router netip.Addr) bool {
+	card, vlan := n.ns.CardOf(link)
 	vlan = max(vlan, tag)
 	switch card {
 	case "":
 		return false
 	case Uplink:
-		return private.Of(n.world.fabric).Resolves(n.name, vlan, router)
+		return n.world.fabric.Resolves(n.name, vlan, router)
 	case Spare:
-		return private.Of(n.world.fabric).Resolves(underlay.CardPort(n.name), vlan, router)
+		return n.world.fabric.Resolves(underlay.CardPort(n.name), vlan, router)
 	}
 	return true // No other network has faults.
 }

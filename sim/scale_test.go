@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"towtank/agent/config/settings/settingstest"
 	"towtank/agent/pipeline/flowcache"
 )
 
@@ -65,8 +64,7 @@ func scaleWorld(tb testing.TB) *World {
 
 func auditedWorld(tb testing.TB, every time.Duration) *World {
 	tb.Helper()
-	options := Options{Seed: 1, AuditEvery: every}
-	settingstest.TurnOnDefaults(&options)
+	options := optionsWith(func(o *Options) { o.AuditEvery = every })
 	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)

@@ -9,8 +9,7 @@ import (
 // PeekStreams sends one more packet on the connection of each stream that keeps a single connection, for the invariant
 // checks. It rolls the packet back as World.Peek does, and then calls visit with the connection, its flow, and the
 // packet's result and path. It skips a connection whose client has stopped or restarted.
-func (p privateWorld) PeekStreams(visit func(*Conn, Flow, Result, journey.Journey)) error {
-	w := p.world
+func (w *World) PeekStreams(visit func(*Conn, Flow, Result, journey.Journey)) error {
 	for _, s := range w.streams {
 		c := s.conn
 		if c == nil || !c.open || c.lostSocket {

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/sim/belief"
 	"towtank/sim/effects"
 	"towtank/sim/host"
 	"towtank/sim/kubelet"
@@ -45,8 +46,8 @@ type Told struct {
 	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 
-	//lint:ignore U1000 private.Of uses it
-	toldPart
+	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
+	PeerLists *belief.PeerLists
 }
 
 // Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the
@@ -73,7 +74,7 @@ func (n *Node) Store() *datapath.Store {
 }
 
 // Loop returns the *agent.Loop of the node's agent, which must be running. opaque.go explains the result's type.
-func (p privateNode) Loop() any { return p.node.agent.loop }
+func (n *Node) Loop() any { return n.agent.loop }
 
 // PodOfSandbox returns the namespace/name of the Pod that a sandbox belongs to. The argument is the agent's unit name
 // for the sandbox, as in effects.Entry.Units. The result is "" if the agent has no such sandbox.
@@ -81,7 +82,7 @@ func (n *Node) PodOfSandbox(unit string) string {
 	if n.agent == nil || n.agent.loop == nil {
 		return ""
 	}
-	if s := loopOf(n.agent).Env().Sandboxes[unit]; s != nil {
+	if s := loopOf(n.agent).Env().Sandboxes.Peek(unit); s != nil {
 		return s.PodKey()
 	}
 	return ""
@@ -93,7 +94,7 @@ func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	if n.agent == nil || n.agent.loop == nil {
 		return 0, nil
 	}
-	t := loopOf(n.agent).Env().Tables
+	t := loopOf(n.agent).Env().State
 	return t.Groups.Len(), t.Marks.All()
 }
 
@@ -183,8 +184,7 @@ func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awai
 
 // WritesFail reports whether an injected fault can still make a write of the node's agent fail. If classes of effects
 // are given, it considers only writes of these classes.
-func (p privateNode) WritesFail(classes ...string) bool {
-	n := p.node
+func (n *Node) WritesFail(classes ...string) bool {
 	if len(classes) == 0 {
 		return n.hasActiveFault()
 	}
@@ -195,16 +195,16 @@ func (p privateNode) WritesFail(classes ...string) bool {
 
 // AddressChangedWithin reports whether World.ChangeNode has replaced the node's address at most d ago, and the node's
 // agent has not restarted since.
-func (p privateNode) AddressChangedWithin(d time.Duration) bool {
-	agent := p.node.agent
-	return agent != nil && agent.addressChangedAt != nil && p.node.world.Now()-*agent.addressChangedAt <= d
+func (n *Node) AddressChangedWithin(d time.Duration) bool {
+	agent := n.agent
+	return agent != nil && agent.addressChangedAt != nil && n.world.Now()-*agent.addressChangedAt <= d
 }
 
 // RestoredWithin returns the conntrack entries that the node's agent has last copied from another node, if that was at
 // most d ago.
-func (p privateNode) RestoredWithin(d time.Duration) []datapath.OpenConnection {
-	agent := p.node.agent
-	if agent == nil || p.node.world.Now()-agent.restoredAt > d {
+func (n *Node) RestoredWithin(d time.Duration) []datapath.OpenConnection {
+	agent := n.agent
+	if agent == nil || n.world.Now()-agent.restoredAt > d {
 		return nil
 	}
 	return agent.restored

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/lib/private"
+	"towtank/sim/packet"
 )
 
 // Stream sends traffic at a fixed interval: either a new connection each time, or one more packet of a single
@@ -40,8 +40,17 @@ type Stream struct {
 	failing    *Result
 	hasWorking bool
 
-	//lint:ignore U1000 private.Of uses it
-	streamPart
+	// Loss and LossTrace describe a packet that a stream with a single connection has lost. LossTrace is nil unless the
+	// stream has lost two packets in a row.
+	Loss      Result
+	LossTrace []packet.TraceStep
+	// Worst has the worst result at each moment at which the stream has sent. Unlike Stream.Beats, it does not depend on
+	// which endpoint a connection went to, because it has a loss for as long as any endpoint fails.
+	Worst []worstResult
+	// OnOutage, if set, is called whenever a loss follows a reply in Worst. It may send packets only inside World.Peek.
+	OnOutage func()
+	// Node, if set, makes the stream send extra probes only after writes by this node's agent, not by any agent.
+	Node *Node
 }
 
 // arrival holds the properties of a delivered packet that a stream's expectations can check.
@@ -191,24 +200,23 @@ func (s *Stream) addWorst(r Result) {
 		r = *s.failing
 	}
 	r.At = s.w.Now() - s.began
-	p := private.Of(s)
-	followsReply := len(p.Worst) > 0 && p.Worst[len(p.Worst)-1].Verdict == OK
-	p.Worst = append(p.Worst, worstResult{Result: r, Partly: s.failing != nil && s.hasWorking})
-	if r.Verdict != OK && followsReply && p.OnOutage != nil {
-		p.OnOutage()
+	followsReply := len(s.Worst) > 0 && s.Worst[len(s.Worst)-1].Verdict == OK
+	s.Worst = append(s.Worst, worstResult{Result: r, Partly: s.failing != nil && s.hasWorking})
+	if r.Verdict != OK && followsReply && s.OnOutage != nil {
+		s.OnOutage()
 	}
 }
 
 // sendOnConn sends the next packet of the stream's single connection. Tracing is slow, so it traces a packet only if
 // the previous packet was lost, and until it has the trace of a loss.
 func (s *Stream) sendOnConn() (r Result) {
-	if s.conn.last.Verdict == OK || s.conn.Reset || private.Of(s).LossTrace != nil || s.w.tracer != nil {
+	if s.conn.last.Verdict == OK || s.conn.Reset || s.LossTrace != nil || s.w.tracer != nil {
 		return s.conn.Send()
 	}
 	trace := s.w.Traced(func() { r = s.conn.Send() })
 	if r.Verdict != OK {
-		private.Of(s).Loss = r
-		private.Of(s).LossTrace = trace
+		s.Loss = r
+		s.LossTrace = trace
 	}
 	return r
 }
@@ -249,7 +257,7 @@ func (w *World) afterEffect(n *Node) {
 	w.inBeat = true
 	w.changes++
 	for _, s := range append([]*Stream(nil), w.streams...) {
-		if only := private.Of(s).Node; only == nil || only == n {
+		if only := s.Node; only == nil || only == n {
 			s.beat()
 		}
 	}
@@ -261,9 +269,9 @@ func (w *World) afterEffect(n *Node) {
 
 // SampleNodes makes the streams that are limited to one node send now. The runner calls it after a step, whose effect
 // on a health check may be over before the next regular send.
-func (p privateWorld) SampleNodes() {
-	for _, s := range slices.Clone(p.world.streams) {
-		if private.Of(s).Node != nil {
+func (w *World) SampleNodes() {
+	for _, s := range slices.Clone(w.streams) {
+		if s.Node != nil {
 			s.beat()
 		}
 	}
@@ -272,7 +280,7 @@ func (p privateWorld) SampleNodes() {
 // sampleSoon makes the streams that are limited to the node n send when the current event is over.
 func (w *World) sampleSoon(n *Node) {
 	for _, s := range w.streams {
-		if private.Of(s).Node != n {
+		if s.Node != n {
 			continue
 		}
 		w.queue.After(0, boundary.Background, "stream "+s.name, "beat", func() {
@@ -281,4 +289,11 @@ func (w *World) sampleSoon(n *Node) {
 			}
 		})
 	}
+}
+
+// worstResult is an element of Stream.Worst.
+type worstResult struct {
+	Result
+	// Partly is set if the connection was lost, but one to another endpoint would have got a reply.
+	Partly bool
 }

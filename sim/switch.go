@@ -5,7 +5,6 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -61,7 +60,7 @@ type peeker interface {
 // newSwitch creates the switch of node n. It uses Options.NewSwitch if that is set, and otherwise the model in package
 // ovs. If Options.NewSwitch fails, it reports a problem and falls back to the model.
 func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
-	private.Of(&c).LostAt = n.lostAtFlow
+	c.LostAt = n.lostAtFlow
 	if w.opts.NewSwitch == nil {
 		return ovs.New(c)
 	}

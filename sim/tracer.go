@@ -115,7 +115,7 @@ func (n *Node) describe(u string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
 	case unit.Sandbox.Kind:
-		if s := loopOf(n.agent).Env().Sandboxes[u]; s != nil {
+		if s := loopOf(n.agent).Env().Sandboxes.Peek(u); s != nil {
 			return "Pod " + s.PodKey()
 		}
 		return "container " + rest

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 	"towtank/sim/cached"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
@@ -32,7 +31,7 @@ func newTunnels(n *Node) *tunnels {
 }
 
 func (t *tunnels) port() uint16 {
-	if t.n.world.opts.Tunnel == modes.TunnelVXLAN {
+	if t.n.world.opts.TunnelType == modes.TunnelVXLAN {
 		return portVXLAN
 	}
 	return portGeneve
@@ -41,7 +40,7 @@ func (t *tunnels) port() uint16 {
 // hop returns the next hop towards the tunnel peer. That is the gateway of a route in the main table for just that
 // address, or the router of a network that contains the peer, or else the peer itself.
 func (t *tunnels) hop(peer netip.Addr) netip.Addr {
-	if gateway := private.Of(t.n.ns).HostRouteGateway(peer, Uplink); gateway.IsValid() {
+	if gateway := t.n.ns.HostRouteGateway(peer, Uplink); gateway.IsValid() {
 		return gateway
 	}
 	for _, nw := range t.n.world.nets { //determinism:ignore networks do not overlap

@@ -10,7 +10,6 @@ import (
 
 	"towtank/agent/config/nodeconfig"
 	hostobjects "towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
 	"towtank/sim/underlay"
@@ -20,8 +19,7 @@ import (
 
 // SwitchSetting turns the setting noSNAT or transportInterface of the World's Options off, or on again, for the node's
 // next agent.
-func (p privateNode) SwitchSetting(name string, on bool) {
-	n := p.node
+func (n *Node) SwitchSetting(name string, on bool) {
 	if n.settingsOff == nil {
 		n.settingsOff = map[string]bool{}
 	}
@@ -30,8 +28,7 @@ func (p privateNode) SwitchSetting(name string, on bool) {
 
 // HasSetting reports whether the node's latest agent has started with a setting that SwitchSetting accepts.
 // switched is true if SwitchSetting was ever called for it, so that the node may have state from the other value.
-func (p privateNode) HasSetting(name string) (on, switched bool) {
-	n := p.node
+func (n *Node) HasSetting(name string) (on, switched bool) {
 	_, switched = n.settingsOff[name]
 	switch {
 	case n.nodeConfig == nil:
@@ -101,7 +98,7 @@ func (n *Node) listAddresses(name string) (places []nodeconfig.Place, _ error) {
 		return nil, nodeconfig.ErrNoLink
 	}
 	for _, link := range links {
-		for _, a := range private.Of(n.ns).ListAddresses(link.Name()) {
+		for _, a := range n.ns.ListAddresses(link.Name()) {
 			places = append(places, nodeconfig.Place{
 				Subnet: a.Prefix, Link: link.Name(), MTU: link.MTU(),
 				IsAdded: a.Proto == hostobjects.ProtoTowtank, IsUnfit: a.Deprecated,

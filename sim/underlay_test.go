@@ -10,7 +10,7 @@ import (
 // With the userspace datapath, tunnels do not work if the uplink is in no OVS bridge. As soon as there is a second
 // node, the agent reports this in its readiness and in an Event.
 func TestTunnelsThatLeadNowhere(t *testing.T) {
-	w, err := New(Options{PlainUplinks: true})
+	w, err := New(optionsWith(func(o *Options) { o.PlainUplinks = true }))
 	if err != nil {
 		t.Fatal(err)
 	}

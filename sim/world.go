@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/config"
+	"towtank/agent/config/settings"
 	"towtank/agent/pipeline/flowcache"
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -28,62 +28,26 @@ import (
 	"towtank/sim/underlay"
 )
 
-// Options configures a World. A zero field gets its default.
+// Options configures a World. Start from DefaultOptions.
 type Options struct {
-	config.SharedSettings
+	// Settings are the initial settings of all agents. Three of them also shape the network:
+	//   - With TransportInterface, which must be Uplink, the nodes have their InternalIPs on a separate management
+	//     network, which partitions and loss do not affect.
+	//   - With NoSNAT, external hosts have routes to the Pod CIDRs.
+	//   - ServiceCIDRs, one of each family, also configure the API server.
+	config.Settings
 
-	Seed                 uint64
-	V4, V6               bool   // families; neither: IPv4
-	Traffic              string // encap, noEncap, hybrid
-	Tunnel               string // geneve, vxlan
-	Datapath             string // netdev (default), in userspace; or system, the kernel's
-	KeepsPorts           bool   // see datapath.Features
-	PlainUplinks         bool   // uplinks are in no OVS bridge, so tunnels do not work with netdev
-	NoProxyAll           bool
-	NoProxyLoadBalancers bool `setting:"noProxyLoadBalancerIPs"`
-	MaxEgressIPsPerNode  int  // default 255; -1 for none
-	NoFailback           bool
-	StrictEgress         bool
-	HostRulesFirst       bool
-	FastPath             bool
-	UntrackedGossip      bool
-	NoLeaveOnStop        bool
-	NoTuneConntrack      bool
-	SkipServices         []string
-	LoadBalancerMode     string
-	NodePortAddresses    []netip.Prefix
-	ExceptCIDRs          []netip.Prefix
-	OnLink               []netip.Prefix // networks on the nodes' link, besides their subnets
-	PodCIDRSize          int            // IPv4; IPv6 is always /64
-	SecondNIC            bool
-	Functions            int // virtual functions of a card, see Function
-	ServiceCIDRs         []netip.Prefix
-	NodePorts            [2]uint16 // the first and last port of the NodePort range
-	Membership           string
-	NetworkPolicy        string         // default enforce
-	FlowLog              string         // with all, the nodes always record allowed connections
-	Encryption           string         // the initial setting of all nodes; needs the datapath "system"
-	ClusterCIDRs         []netip.Prefix // see ClusterCIDRsWith
-	Resolvers            []string
-	MinDomainTTL         time.Duration
-	ResolveNames         bool
-	MemberTimeout        time.Duration
-	MemberRejoin         time.Duration
-	AuditEvery           time.Duration
-	Thresholds           config.Thresholds
-	// RecordsPerSecond limits the allowed connections that a node records, and DomainRepliesPerSecond the DNS replies
-	// that it reads for one Pod. 0 means the agent's default.
-	RecordsPerSecond, DomainRepliesPerSecond int
-	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
-	WatchByNamespace bool
-	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
-	// forwards. It has no effect unless it is longer than MemberTimeout.
-	AgentGrace time.Duration
-	// TransportInterface is the agents' setting: Uplink, or empty. If it is set, the nodes have their InternalIPs on a
-	// separate management network, which partitions and loss do not affect.
-	TransportInterface string
-	// NoSNAT is the agents' setting. If it is set, external hosts have routes to the Pod CIDRs.
-	NoSNAT bool
+	Seed         uint64
+	V4, V6       bool           // the IP families
+	Datapath     string         // modes.KernelDatapath or modes.UserspaceDatapath
+	KeepsPorts   bool           // see datapath.Features
+	PlainUplinks bool           // uplinks are in no OVS bridge, so tunnels do not work with the userspace datapath
+	OnLink       []netip.Prefix // networks on the nodes' link, besides their subnets
+	PodCIDRSize  int            // IPv4; IPv6 is always /64
+	SecondNIC    bool
+	Functions    int       // virtual functions of a card, see Function
+	NodePorts    [2]uint16 // the first and last port of the NodePort range
+	Thresholds   config.Thresholds
 	// Dirty makes every node boot with state that other software has left, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.
@@ -98,30 +62,11 @@ type Options struct {
 	Slowdown int
 }
 
-func (o *Options) defaults() {
-	if !o.V4 && !o.V6 {
-		o.V4 = true
-	}
-	setDefault(&o.Traffic, string(config.Encap))
-	setDefault(&o.Tunnel, modes.TunnelGeneve)
-	setDefault(&o.Datapath, modes.UserspaceDatapath)
-	setDefault(&o.LoadBalancerMode, modes.LoadBalancerNAT)
-	setDefault(&o.Membership, config.MembershipLocal)
-	setDefault(&o.NetworkPolicy, config.PolicyEnforce)
-	setDefault(&o.MaxEgressIPsPerNode, 255)
-	setDefault(&o.PodCIDRSize, 24)
-	setDefault(&o.MemberTimeout, 15*time.Second)
-	setDefault(&o.MemberRejoin, 60*time.Second)
-	setDefault(&o.AuditEvery, 60*time.Second)
-	if len(o.ServiceCIDRs) == 0 {
-		o.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")}
-	}
-}
-
-func setDefault[T comparable](p *T, v T) {
-	var zero T
-	if *p == zero {
-		*p = v
+// DefaultOptions returns the options of an IPv4 cluster on the kernel datapath, whose agents have the settings of a
+// scenario without options.
+func DefaultOptions(seed uint64) Options {
+	return Options{
+		Settings: settings.TankDefaults(), Seed: seed, V4: true, Datapath: modes.KernelDatapath, PodCIDRSize: 24,
 	}
 }
 
@@ -218,15 +163,11 @@ type World struct {
 	unusedFaults    []string                 // see UnusedFaults; these have already been removed
 	// resolving is the tunnel neighbour that a node is resolving, or last tried to send to. See tunnelPeer.
 	resolving netip.Addr
-
-	//lint:ignore U1000 private.Of uses it
-	worldPart
 }
 
 // New returns a world without nodes.
 func New(opts Options) (*World, error) {
-	opts.defaults()
-	if opts.Encryption != "" {
+	if opts.Encrypts() {
 		if err := opts.checkEncryption(opts.Encryption); err != nil {
 			return nil, err
 		}
@@ -236,7 +177,6 @@ func New(opts Options) (*World, error) {
 		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){}, isChanged: map[string]bool{},
 		chance: schedule.NewChance(opts.Seed),
 	}
-	private.Of(w).world = w
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
 	w.queue.Limit = w.maxEvents
 	w.log = schedule.NewLog(epoch, opts.LogTo)

@@ -6,13 +6,24 @@ import (
 	"testing"
 	"time"
 
+	"towtank/datapath/modes"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
+// optionsWith returns the default options on the userspace datapath, after the given changes.
+func optionsWith(changes ...func(*Options)) Options {
+	o := DefaultOptions(1)
+	o.Datapath = modes.UserspaceDatapath
+	for _, change := range changes {
+		change(&o)
+	}
+	return o
+}
+
 func newWorld(t *testing.T, seed uint64, names ...string) *World {
 	t.Helper()
-	o := Options{Seed: seed}
+	o := optionsWith(func(o *Options) { o.Seed = seed })
 	if os.Getenv("SIMLOG") != "" {
 		o.LogTo = os.Stderr
 	}

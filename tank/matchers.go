@@ -8,7 +8,6 @@ import (
 
 	"github.com/onsi/gomega/types"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -184,7 +183,7 @@ func (m *matcher) checkConclusive() error {
 // checkServed returns an error if the step's connections failed only because no kube-proxy runs. A test that sets
 // proxyAll=false itself may be about exactly that failure, so it only gets a note in its log.
 func (k *Tank) checkServed(s *stepResult) error {
-	why := private.Of(&s.Step).Unserved
+	why := s.Step.Unserved
 	if !why.Found() {
 		return nil
 	}

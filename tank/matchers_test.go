@@ -8,7 +8,6 @@ import (
 	. "github.com/onsi/gomega"
 	"github.com/onsi/gomega/types"
 
-	"towtank/scenarios/spec"
 	"towtank/tank"
 )
 
@@ -181,15 +180,9 @@ func TestStreamsAreJudgedByEachConnection(t *testing.T) {
 
 func TestBackendIsNotIgnored(t *testing.T) {
 	t.Setenv("TOWTANK_BACKEND", "netns")
-	for _, start := range []func(*failingT){
-		func(e *failingT) { tank.Start(e) },
-		func(e *failingT) { spec.New(e).Nodes("n1").Run() },
-		func(e *failingT) { spec.New(e).Nodes("n1").Inspect(1, nil) },
-	} {
-		e, g := &failingT{T: t}, NewWithT(t)
-		g.Expect(func() { start(e) }).To(PanicWith(e))
-		g.Expect(e.output).To(ContainSubstring(`TOWTANK_BACKEND is "netns"`))
-	}
+	e, g := &failingT{T: t}, NewWithT(t)
+	g.Expect(func() { tank.Start(e) }).To(PanicWith(e))
+	g.Expect(e.output).To(ContainSubstring(`TOWTANK_BACKEND is "netns"`))
 }
 
 func TestNoPortIsNeededIfAllAreDenied(t *testing.T) {

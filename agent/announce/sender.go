@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/concern"
 	"towtank/datapath"
 )
 
@@ -15,14 +15,14 @@ import (
 // value of the type Notice, which also gives the schedule. Jobs that are added together and are due at the same time
 // share one timer.
 type Sender struct {
-	env  *tables.Env
+	env  *concern.Env
 	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
 	// resumedAt is when a late timer last showed that the agent had been frozen.
 	resumedAt time.Time
 }
 
 // NewSender returns a sender that has sent nothing.
-func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
+func NewSender(env *concern.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
 
 // followUps are further delays after which a notice is sent if another node may have held its address. That node
 // normally releases the address within the notice's Plan. If its writes hang, it replies to ARP requests until they

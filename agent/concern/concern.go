@@ -12,16 +12,14 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
 
-// Concern is one part of the agent, such as Services or policies. The agent's loop calls it through the interface
-// tables.Concern.
+// Concern is the part of the agent that handles one feature, such as Services or policies. It divides the feature into
+// units, and renders each from the tables. The agent's loop never calls its methods concurrently.
 type Concern struct {
-	env     *tables.Env
-	state   *state.State
+	env     *Env
 	hooks   Hooks
 	kinds   []*binding
 	readers map[string]*reads.Reader // by unit
@@ -89,19 +87,13 @@ type binding struct {
 
 // New returns a Concern, one part of the agent, with the given hooks. Use Bind to add its kinds of units, such as
 // Service ports.
-func New(env *tables.Env, hooks Hooks) *Concern {
-	state.Of(env).Live = true
-	return &Concern{env: env, state: state.Of(env), hooks: hooks, readers: map[string]*reads.Reader{}}
+func New(env *Env, hooks Hooks) *Concern {
+	return &Concern{env: env, hooks: hooks, readers: map[string]*reads.Reader{}}
 }
-
-// Of returns the *Concern that is embedded in the value c. It panics if c embeds none.
-func Of(c tables.Concern) *Concern { return c.(interface{ concern() *Concern }).concern() }
-
-func (c *Concern) concern() *Concern { return c }
 
 // Bind registers a kind of unit, such as Service ports, with the concern c. From then on, the desired objects of a unit
 // are recomputed when its key is added to or removed from one of the tables in u.Keys.
-func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
+func (c *Concern) Bind[K comparable](kind unit.Keyed[K], u Units[K]) {
 	optional := func(f func(K)) func(string) {
 		return func(name string) {
 			if f != nil {
@@ -143,8 +135,8 @@ func In[K comparable](tables ...reads.Keyed[K]) []reads.Keyed[K] { return tables
 
 // Only returns the value of Units.Keys for a kind of unit that exists once per node, such as the policy tables. That
 // unit exists as soon as the agent has read the node's existing state at start-up.
-func Only(env *tables.Env) []reads.Keyed[string] {
-	s := state.Of(env)
+func Only(env *Env) []reads.Keyed[string] {
+	s := env.State
 	keys := reads.NewTable[string, bool](s.Graph)
 	s.Graph.Rule(func() { keys.Put(unit.Only, true, s.View.Synced(state.Restored)) })
 	return In(keys.Keyed)
@@ -153,22 +145,22 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 // Settled reports whether the named unit, such as a Service port, is up to date on the node: its desired objects need
 // no recomputation, and the node has all of them. A Units.Render function or a reads.Graph rule that calls Settled runs
 // again when the node next acknowledges or rejects that unit.
-func Settled(env *tables.Env, unitName string) bool {
-	state.Of(env).Units.Read(unitName)
+func Settled(env *Env, unitName string) bool {
+	env.Units.Read(unitName)
 	return env.IsClean(unitName) && env.Store.Realised(unitName)
 }
 
 // OnNode returns a function that reports whether the node has an object with the same key as its argument, according to
 // the agent's record. Use it to keep objects that this agent or an earlier one has already installed. A caller is not
 // run again when the result changes.
-func OnNode(env *tables.Env) func(datapath.Object) bool {
+func OnNode(env *Env) func(datapath.Object) bool {
 	return func(o datapath.Object) bool { return env.Store.Known(o.Key()) != nil }
 }
 
 // Pipeline returns a getter for the current pipeline.Node, the facts about this node from which flows are built. The
 // value is cached, and is recomputed when the port numbers or the datapath features change.
-func Pipeline(env *tables.Env) func() *pipeline.Node {
-	return reads.Derive(state.Of(env).Graph, func() *pipeline.Node { return pipeline.Of(env.Tables) })
+func Pipeline(env *Env) func() *pipeline.Node {
+	return reads.Derive(env.Graph, func() *pipeline.Node { return pipeline.Of(env.State) })
 }
 
 func (c *Concern) binding(kind string) *binding {
@@ -192,7 +184,7 @@ func (c *Concern) Kinds() (names []string) {
 
 // Waits returns the name of an optional input, such as the watch on all Pods, that the given kind of unit currently
 // needs and that has not synced. It returns "" if there is no such input. See Units.Waits.
-func Waits(c *Concern, kind string) string {
+func (c *Concern) Waits(kind string) string {
 	if b := c.binding(kind); b.waits != nil {
 		return b.waits()
 	}
@@ -201,14 +193,14 @@ func Waits(c *Concern, kind string) string {
 
 // Spares reports whether the unit unitName, such as a Pod sandbox, may get its flows while the network policy flows
 // still wait for an input to sync. The parameter kind is the kind of policy unit that is waiting. See Units.Spares.
-func Spares(c *Concern, kind, unitName string) bool {
+func (c *Concern) Spares(kind, unitName string) bool {
 	b := c.binding(kind)
 	return b.spares != nil && b.spares(unitName)
 }
 
 // Urgent reports whether the changed units of the given kind, such as Service ports, must be recomputed now, despite
 // the rate limit on that kind. See Units.Urgent.
-func Urgent(c *Concern, kind string) bool {
+func (c *Concern) Urgent(kind string) bool {
 	b := c.binding(kind)
 	return b.urgent != nil && b.urgent()
 }
@@ -219,7 +211,7 @@ func (c *Concern) Restore(dump []datapath.Object) {
 	if c.hooks.Restore != nil {
 		c.hooks.Restore(dump)
 	}
-	c.state.SetRestored()
+	c.env.SetRestored()
 }
 
 // Handle passes an event to the Event hook. The event has already been applied to the tables. For a Kubernetes object,
@@ -232,11 +224,11 @@ func (c *Concern) Handle(ev any, old runtime.Object) {
 
 // Render computes the desired flows, routes and other objects of the named unit, such as a Service port. It records
 // which table rows were read, so that the unit is queued to be computed again when one of them changes.
-func (c *Concern) Render(name string) tables.Rendering {
+func (c *Concern) Render(name string) pipeline.Rendering {
 	b := c.bindingOf(name)
-	g := c.state.Graph
+	g := c.env.Graph
 	if b == nil {
-		return tables.Rendering{}
+		return pipeline.Rendering{}
 	}
 	r := c.readers[name]
 	if r == nil {
@@ -261,8 +253,8 @@ func (c *Concern) Render(name string) tables.Rendering {
 func (c *Concern) Realised(name string) {
 	if b := c.bindingOf(name); b != nil {
 		b.realised(name)
-		c.state.Refusals.Delete(name)
-		c.state.Units.Changed(name)
+		c.env.Refusals.Delete(name)
+		c.env.Units.Changed(name)
 	}
 }
 
@@ -275,8 +267,8 @@ func (c *Concern) Refused(name string, err error) {
 			// Strip the object from the message, or each version of the object would count as a new reason.
 			err = errors.Unwrap(err)
 		}
-		c.state.Refusals.Set(name, err.Error())
-		c.state.Units.Changed(name)
+		c.env.Refusals.Set(name, err.Error())
+		c.env.Units.Changed(name)
 	}
 }
 
@@ -289,25 +281,14 @@ func (c *Concern) Advance() {
 
 // Holds reports whether this node still has a resource that another node should take over, such as an Egress IP. It
 // calls the Holds hook of the concern c, and returns false if there is no such hook.
-func Holds(c *Concern) bool { return c.hooks.Holds != nil && c.hooks.Holds() }
+func (c *Concern) Holds() bool { return c.hooks.Holds != nil && c.hooks.Holds() }
 
 // About returns the Kubernetes objects, each as kind/key, that the named unit belongs to: for example, the Pod of a
 // sandbox. It returns nil if the unit's kind has no Units.About function.
-func About(c *Concern, name string) []string {
+func (c *Concern) About(name string) []string {
 	if b := c.bindingOf(name); b != nil {
 		return b.about(name)
 	}
 	return nil
 }
 
-// Prepare brings the derived tables up to date, by running all pending functions of the reads.Graph.
-func (c *Concern) Prepare() { c.state.Graph.Settle() }
-
-// Provide allocates the identifiers of the named unit, by calling Units.Allocate.
-//
-// Deprecated: Render allocates them.
-func (c *Concern) Provide(name string) {
-	if b := c.bindingOf(name); b != nil {
-		b.allocate(name)
-	}
-}

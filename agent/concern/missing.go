@@ -16,9 +16,9 @@ type missingCache struct {
 // Missing returns the first input, such as a watch, that the given kind of unit needs (Units.Needs) and that has not
 // synced. It returns "" if all have synced. Missing is meant for the agent's loop: it records no dependency, so a
 // rendering that calls it is not repeated when the result changes.
-func Missing(c *Concern, kind string) string {
+func (c *Concern) Missing(kind string) string {
 	b := c.bindingOrFirst(kind)
-	v := c.state.View
+	v := c.env.View
 	if b == nil {
 		return ""
 	}
@@ -27,7 +27,7 @@ func Missing(c *Concern, kind string) string {
 		m.reader = reads.NewReader(func() { m.valid = false })
 	}
 	if ports := [2]string{v.Cfg.ToHost.Name, v.Cfg.ToNodes.Name}; !m.valid || m.ports != ports {
-		c.state.Graph.Run(m.reader, func() { m.source = v.Missing(b.needs...) })
+		c.env.Graph.Run(m.reader, func() { m.source = v.Missing(b.needs...) })
 		m.valid = true
 		m.ports = ports
 	}
@@ -37,7 +37,7 @@ func Missing(c *Concern, kind string) string {
 // Ready reports whether all inputs that the given kind of unit needs (Units.Needs), such as watches, have synced.
 func (c *Concern) Ready(kind string) bool {
 	b := c.bindingOrFirst(kind)
-	return b == nil || c.state.View.Synced(b.needs...)
+	return b == nil || c.env.View.Synced(b.needs...)
 }
 
 // bindingOrFirst returns the functions that Bind has registered for the given kind of unit. For an unknown kind, it

@@ -13,20 +13,17 @@ import (
 	"towtank/datapath/modes"
 )
 
-// Traffic is the traffic mode, which determines whether Pod traffic between nodes is tunnelled.
-type Traffic string
-
-// The traffic modes. Encap always uses a tunnel, NoEncap never does, and Hybrid uses one only between nodes in
-// different subnets.
+// The values of Settings.TrafficMode. Encap always uses a tunnel between nodes, NoEncap never does, and Hybrid uses one
+// only between nodes in different subnets.
 const (
-	Encap   Traffic = "encap"
-	NoEncap Traffic = "noEncap"
-	Hybrid  Traffic = "hybrid"
+	Encap   = "encap"
+	NoEncap = "noEncap"
+	Hybrid  = "hybrid"
 )
 
-// Config is one node's configuration.
+// Config is one node's configuration. The JSON tags are the keys under which support bundles store the fields.
 type Config struct {
-	SharedSettings
+	Settings
 
 	NodeName string `json:"NodeName"`
 	// TransportV4 and TransportV6 are the node's own addresses with their subnet; invalid if the node
@@ -34,64 +31,12 @@ type Config struct {
 	TransportV4 netip.Prefix `json:"TransportV4"`
 	TransportV6 netip.Prefix `json:"TransportV6"`
 	// PodCIDRs are the node's Pod networks, at most one per family.
-	PodCIDRs     []netip.Prefix `json:"PodCIDRs"`
-	ServiceCIDRs []netip.Prefix `json:"ServiceCIDRs"`
-	Uplink       string         `json:"Uplink"`    // the device that has the transport addresses
-	UplinkMTU    int            `json:"UplinkMTU"` // in bytes; the default is 1500
-	Traffic      Traffic        `json:"Traffic"`
-	Tunnel       string         `json:"Tunnel"` // geneve or vxlan
-	// ProxyAll serves NodePorts, external and load-balancer addresses for clients outside the cluster.
-	ProxyAll             bool           `json:"ProxyAll"`
-	ProxyLoadBalancerIPs bool           `json:"ProxyLoadBalancerIPs"`
-	SkipServices         []string       `json:"SkipServices"`        // namespace/name or ClusterIP
-	NodePortAddresses    []netip.Prefix `json:"NodePortAddresses"`   // if empty, the Node's addresses are used
-	LoadBalancerMode     string         `json:"LoadBalancerMode"`    // nat or dsr
-	MaxEgressIPsPerNode  int            `json:"MaxEgressIPsPerNode"` // 0..MaxMarks
-	ExceptCIDRs          []netip.Prefix `json:"ExceptCIDRs"`         // destinations that Egress never applies to
-	Membership           string         `json:"Membership"`          // local or egressgroup
-	NetworkPolicy        string         `json:"NetworkPolicy"`       // enforce, audit or off
-	MTU                  int            `json:"MTU"`                 // the MTU of Pods, in bytes
-	AuditEvery           time.Duration  `json:"AuditEvery"`
-	GossipPort           uint16         `json:"GossipPort"` // the TCP and UDP port of the membership, or 0 for none
-	// LeaveOnStop is set if agents leave the gossip when they stop, even if their nodes keep forwarding.
-	LeaveOnStop bool `json:"LeaveOnStop,omitempty"`
-	// NoFailback keeps an address from a pool on its current, healthy holder, even if another node would be preferred.
-	NoFailback bool `json:"NoFailback,omitempty"`
-	// StrictEgress prevents the Pods of an Egress from using another source address while no node holds the Egress IP.
-	StrictEgress bool `json:"StrictEgress,omitempty"`
-	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
-	HostRulesFirst bool `json:"HostRulesFirst,omitempty"`
-	// FastPath speeds up the kernel datapath. A Pod that reaches another through the host may then lose its address.
-	FastPath bool `json:"FastPath,omitempty"`
-	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
-	UntrackedGossip bool `json:"UntrackedGossip,omitempty"`
-	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs NoEncap or Hybrid.
-	NoSNAT bool `json:"NoSNAT,omitempty"`
-	// TransportInterface names the uplink. If it is empty, the uplink is the device with the Node's InternalIP.
-	TransportInterface string `json:"TransportInterface,omitempty"`
+	PodCIDRs   []netip.Prefix `json:"PodCIDRs"`
+	Uplink     string         `json:"Uplink"`     // the device that has the transport addresses
+	UplinkMTU  int            `json:"UplinkMTU"`  // in bytes; the default is 1500
+	GossipPort uint16         `json:"GossipPort"` // the TCP and UDP port of the membership, or 0 for none
 	// Internal is the device with the Node's InternalIPs, if that device is not the uplink.
 	Internal Interface `json:"Internal,omitzero"`
-	// DropAntreaProtection lets the agent replace Antrea's flows even if that turns off policies or encryption.
-	DropAntreaProtection bool `json:"DropAntreaProtection,omitempty"`
-	// FlowLog selects the connections to log: off, dropped or all. The empty value means off.
-	FlowLog string `json:"FlowLog,omitempty"`
-	// RecordsPerSecond limits the rate at which allowed connections are recorded. 0 means the default.
-	RecordsPerSecond int `json:"RecordsPerSecond,omitempty"`
-	// Encryption is off, preferred or required. The empty value means off.
-	Encryption string `json:"Encryption,omitempty"`
-	// ClusterCIDRs contain the addresses of all Pods. If encryption is required, no packet to these networks leaves the
-	// node unencrypted.
-	ClusterCIDRs []netip.Prefix `json:"ClusterCIDRs,omitempty"`
-	// Resolvers are the DNS servers whose replies are trusted for domain name rules: IP addresses, or Services as
-	// namespace/name. MinDomainTTL is the minimum time for which an address from a reply stays allowed. Both have
-	// defaults; see DefaultResolver.
-	Resolvers    []string      `json:"Resolvers,omitempty"`
-	MinDomainTTL time.Duration `json:"MinDomainTTL,omitempty"`
-	// DomainRepliesPerSecond limits the rate of DNS replies that the agent processes for one Pod. 0 means the default.
-	DomainRepliesPerSecond int `json:"DomainRepliesPerSecond,omitempty"`
-	// ResolveNames makes the agent resolve the non-wildcard names in rules itself, if it may have missed a DNS reply to
-	// a Pod.
-	ResolveNames bool `json:"ResolveNames,omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost  BridgePort `json:"ToHost"`
 	ToNodes BridgePort `json:"ToNodes"`
@@ -99,13 +44,13 @@ type Config struct {
 	Thresholds Thresholds `json:"thresholds,omitzero"`
 }
 
-// Defaults fills in the default values of unset fields, such as Traffic, Tunnel and MTU.
+// Defaults fills in the default values of unset fields, such as TrafficMode, TunnelType and MTU.
 func (c *Config) Defaults() {
-	if c.Traffic == "" {
-		c.Traffic = Encap
+	if c.TrafficMode == "" {
+		c.TrafficMode = Encap
 	}
-	if c.Tunnel == "" {
-		c.Tunnel = modes.TunnelGeneve
+	if c.TunnelType == "" {
+		c.TunnelType = modes.TunnelGeneve
 	}
 	if c.LoadBalancerMode == "" {
 		c.LoadBalancerMode = modes.LoadBalancerNAT
@@ -138,7 +83,7 @@ func (c *Config) Defaults() {
 
 // TunnelPort returns the UDP destination port of the tunnel protocol: 4789 for VXLAN, and 6081 for Geneve.
 func (c *Config) TunnelPort() uint16 {
-	if c.Tunnel == modes.TunnelVXLAN {
+	if c.TunnelType == modes.TunnelVXLAN {
 		return 4789
 	}
 	return 6081
@@ -206,11 +151,11 @@ const maxRecordsPerSecond = 10_000
 // ValidateSettings checks the cluster-wide settings, and returns an error for the first invalid one. It ignores the
 // fields that differ between nodes.
 func (c *Config) ValidateSettings() error {
-	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
-		return fmt.Errorf("config: trafficMode %q: allowed are encap, noEncap, hybrid", c.Traffic)
+	if !slices.Contains([]string{Encap, NoEncap, Hybrid}, c.TrafficMode) {
+		return fmt.Errorf("config: trafficMode %q: allowed are encap, noEncap, hybrid", c.TrafficMode)
 	}
-	if c.Tunnel != modes.TunnelGeneve && c.Tunnel != modes.TunnelVXLAN {
-		return fmt.Errorf("config: tunnelType %q: allowed are geneve, vxlan", c.Tunnel)
+	if c.TunnelType != modes.TunnelGeneve && c.TunnelType != modes.TunnelVXLAN {
+		return fmt.Errorf("config: tunnelType %q: allowed are geneve, vxlan", c.TunnelType)
 	}
 	if c.LoadBalancerMode != modes.LoadBalancerNAT && c.LoadBalancerMode != modes.LoadBalancerDSR {
 		return fmt.Errorf("config: loadBalancerMode %q: allowed are nat, dsr", c.LoadBalancerMode)
@@ -309,7 +254,7 @@ func GatewayOf(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
 // NeedsTunnel reports whether traffic to the Pods of another node must be tunnelled. The parameter peer is that node's
 // IP address.
 func (c *Config) NeedsTunnel(peer netip.Addr) bool {
-	switch c.Traffic {
+	switch c.TrafficMode {
 	case NoEncap:
 		return false
 	case Hybrid:
@@ -330,7 +275,7 @@ func (c *Config) LoopbackNodePorts() bool {
 }
 
 // HasTunnel reports whether the node has a tunnel port, which it does in all traffic modes except NoEncap.
-func (c *Config) HasTunnel() bool { return c.Traffic != NoEncap }
+func (c *Config) HasTunnel() bool { return c.TrafficMode != NoEncap }
 
 // MaxMarks is the maximum number of Egress IPs on one node. Each Egress IP needs its own non-zero value in the lowest
 // 13 bits of the packet mark. The next higher bits are used by the CNI plugin portmap (0x2000) and by kube-proxy

@@ -22,17 +22,20 @@ const (
 const WireGuardPort = 10354
 
 // Encrypts reports whether WireGuard encryption is on, that is, Encryption is "preferred" or "required".
-func (c *Config) Encrypts() bool {
-	return c.Encryption == EncryptionPreferred || c.Encryption == EncryptionRequired
+func (s *Settings) Encrypts() bool {
+	return s.Encryption == EncryptionPreferred || s.Encryption == EncryptionRequired
 }
 
 func (c *Config) validateEncryption() error {
 	switch {
 	case !c.Encrypts() && c.Encryption != EncryptionOff && c.Encryption != "":
 		return fmt.Errorf("config: encryption %q: allowed are off, preferred, required", c.Encryption)
-	case c.Encrypts() && c.Traffic != Encap:
+	case c.Encrypts() && c.TrafficMode != Encap:
 		return fmt.Errorf("config: encryption %s needs trafficMode encap, found %s: only tunnels are encrypted",
-			c.Encryption, c.Traffic)
+			c.Encryption, c.TrafficMode)
+	case c.Encrypts() && c.HardwareOffload:
+		return fmt.Errorf("config: encryption %s and hardwareOffload exclude each other: "+
+			"a network card would send tunnel packets past WireGuard", c.Encryption)
 	case c.Encryption == EncryptionRequired && len(c.ClusterCIDRs) == 0:
 		return errors.New("config: encryption required needs clusterCIDRs, the networks that contain the addresses " +
 			"of all Pods")

@@ -35,8 +35,8 @@ func (c *Config) Interfaces() []Interface {
 const maxInterfaceName = 15
 
 func (c *Config) validateTransport() error {
-	if c.NoSNAT && c.Traffic != NoEncap && c.Traffic != Hybrid {
-		return fmt.Errorf("config: noSNAT needs trafficMode noEncap or hybrid, found %s", c.Traffic)
+	if c.NoSNAT && c.TrafficMode != NoEncap && c.TrafficMode != Hybrid {
+		return fmt.Errorf("config: noSNAT needs trafficMode noEncap or hybrid, found %s", c.TrafficMode)
 	}
 	name := c.TransportInterface
 	if len(name) > maxInterfaceName || strings.ContainsAny(name, "/:,*+ \t\n") {

@@ -48,7 +48,7 @@ func (r *ranking) restrictToEndpoints() {
 	services := r.servicesOf(r.group)
 	isServed := len(services) == 0
 	for _, name := range services {
-		nodes, isLocal := state.EndpointNodes(r.View, name)
+		nodes, isLocal := r.View.EndpointNodes(name)
 		if !isLocal {
 			isServed = true
 			continue
@@ -345,7 +345,7 @@ func (r *ranking) winsTie(challenger, holder string) bool {
 	if r.anchor == challenger || r.anchor == holder {
 		return r.anchor == challenger
 	}
-	return !r.Cfg.NoFailback && preference(r.hashKey, []string{challenger, holder})[0] == challenger
+	return r.Cfg.Failback && preference(r.hashKey, []string{challenger, holder})[0] == challenger
 }
 
 // preference returns the nodes in the order of their rendezvous hash for an address, the most preferred first (highest

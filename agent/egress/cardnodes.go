@@ -11,10 +11,10 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
 	"towtank/agent/state"
 	"towtank/agent/status"
-	"towtank/agent/tables"
 	"towtank/datapath"
 )
 
@@ -113,8 +113,8 @@ func (v *view) lacksCard(g *group, node string) bool {
 }
 
 // publishSubnets registers a writer that keeps boundary.SubnetsAnnotation of this node's Node up to date.
-func (v *view) publishSubnets(env *tables.Env) {
-	own := reads.Project(state.Of(env).Nodes.Table,
+func (v *view) publishSubnets(env *concern.Env) {
+	own := reads.Project(env.Nodes.Table,
 		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == v.Cfg.NodeName })
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		list := v.publishedSubnets()

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 // conflictState summarises the gossip membership changes that may have made other nodes take this node's Egress IPs. It
@@ -23,7 +23,7 @@ type conflictState struct {
 // conflictTracker watches gossip members join and leave, to detect when another node may have taken this node's Egress
 // IPs. It publishes the result as a conflictState.
 type conflictTracker struct {
-	env       *tables.Env
+	env       *concern.Env
 	conflicts *reads.Value[conflictState]
 	startTime time.Time       // when the agent started
 	alive     []string        // members at the last event
@@ -31,9 +31,9 @@ type conflictTracker struct {
 	joined    bool
 }
 
-func newConflictTracker(env *tables.Env, to *reads.Value[conflictState]) *conflictTracker {
+func newConflictTracker(env *concern.Env, to *reads.Value[conflictState]) *conflictTracker {
 	r := &conflictTracker{env: env, conflicts: to, startTime: env.Clock.Now(), lost: map[string]bool{}}
-	state.Of(env).View.Nodes.OnKey(func(node string) {
+	env.View.Nodes.OnKey(func(node string) {
 		if r.lost[node] { // A deleted node is not expected to return.
 			delete(r.lost, node)
 			to.Set(conflictState{to.Get().round, len(r.lost) > 0, to.Get().isolated})
@@ -44,8 +44,8 @@ func newConflictTracker(env *tables.Env, to *reads.Value[conflictState]) *confli
 
 // otherNodes returns the other nodes that can run an agent.
 func (r *conflictTracker) otherNodes() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.env.Nodes)), func(name string) bool {
-		_, gossips := state.GossipAddress(r.env.Nodes[name])
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.env.Nodes.All())), func(name string) bool {
+		_, gossips := state.GossipAddress(r.env.Nodes.Peek(name))
 		return !gossips || name == r.env.Cfg.NodeName
 	})
 }
@@ -74,7 +74,7 @@ func (r *conflictTracker) membersChanged(alive []string, e boundary.MembersEvent
 		expected = append(expected, r.otherNodes()...)
 	}
 	for _, n := range expected {
-		if _, is := slices.BinarySearch(alive, n); !is && r.env.Nodes[n] != nil {
+		if _, is := slices.BinarySearch(alive, n); !is && r.env.Nodes.Peek(n) != nil {
 			r.lost[n] = true
 		}
 	}

@@ -314,7 +314,7 @@ func (d *decider) incumbent(holder ownership.Named) string {
 	switch {
 	case holder.Node == "" && d.statusNode != d.claim.Holder && d.IsAlive(d.statusNode):
 		return d.statusNode
-	case d.Cfg.NoFailback:
+	case !d.Cfg.Failback:
 		return cmp.Or(holder.Node, d.claim.Holder)
 	}
 	return ""

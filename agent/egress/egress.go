@@ -17,7 +17,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -27,8 +26,8 @@ import (
 // Egress is the part of the agent that implements Egress objects. It decides which Egress IPs this node holds,
 // configures them, and directs the traffic of Pods to the holders.
 type Egress struct {
-	*base
-	env         *tables.Env
+	*concern.Concern
+	env         *concern.Env
 	view        *view
 	status      *statusUpdater
 	conflicts   *conflictTracker
@@ -48,11 +47,10 @@ type Egress struct {
 	proxiesSeen uint64
 }
 
-type base = concern.Concern
 
 // New creates the part of the agent that implements Egress objects, and registers it with the agent's environment env.
-func New(env *tables.Env) *Egress {
-	g, v := state.Of(env).Graph, newView(env)
+func New(env *concern.Env) *Egress {
+	g, v := env.Graph, newView(env)
 	e := &Egress{
 		env:       env,
 		view:      v,
@@ -76,24 +74,24 @@ func New(env *tables.Env) *Egress {
 	e.owners.status = e.status
 	v.publishSubnets(env)
 
-	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
-	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
+	e.Concern = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
+	e.Bind(unit.EgressIP, concern.Units[netip.Addr]{
 		Keys: concern.In(v.placedEgresses.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
 		Render: e.renderIP, Realised: e.realisedIP, Refused: e.refusedIP,
 		About: func(ip netip.Addr) []string { return objectsOf(v.placedEgresses.Get(ip)) },
 	})
-	concern.Bind(e.base, unit.PodEgress, concern.Units[string]{
+	e.Bind(unit.PodEgress, concern.Units[string]{
 		Keys: concern.In(v.SandboxesOf.Keyed), Needs: v.EgressSources(), Allocate: e.allocatePod, Render: v.renderPod,
 		Realised: e.realisedPod,
 		About: func(pod string) []string {
 			return append([]string{"pod/" + pod}, objectsOf(v.decidingEgresses(pod))...)
 		},
 	})
-	concern.Bind(e.base, unit.EgressLocal, concern.Units[string]{
+	e.Bind(unit.EgressLocal, concern.Units[string]{
 		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
 	})
 	if env.Cfg.Encrypts() || env.Cfg.HasTunnel() {
-		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
+		e.Bind(unit.EgressHop, concern.Units[netip.Addr]{
 			Keys: concern.In(v.egressesByIP.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
 			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
 		})
@@ -110,20 +108,6 @@ func objectsOf(names []string) (out []string) {
 			out = append(out, "service/"+name)
 		} else {
 			out = append(out, "egress/"+name)
-		}
-	}
-	return out
-}
-
-// About returns the sorted names of the Egresses that the named unit belongs to. A Service with a pool address counts
-// as an Egress, and appears as namespace/name. A unit is a set of datapath objects that are rendered together, such as
-// those of one Egress IP.
-//
-// Deprecated: use agent.Loop.About.
-func (e *Egress) About(name string) (out []string) {
-	for _, object := range concern.About(e.base, name) {
-		if kind, key, _ := strings.Cut(object, "/"); kind != "pod" {
-			out = append(out, key)
 		}
 	}
 	return out
@@ -155,7 +139,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 			e.view.restoreProxy(t)
 		}
 	}
-	for _, key := range e.env.PodsWithSandbox() {
+	for _, key := range reads.Keys(e.env.View.SandboxesOf.Keyed, strings.Compare) {
 		name := unit.PodEgress.Of(key)
 		e.pods[key] = true
 		if list := flows[unit.CookieOf(name)]; len(list) > 0 {
@@ -250,6 +234,6 @@ func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
 		isLeaving := v.phaseOf(ip) == standby || v.roles.Get(ip).expectsSuccessor
-		return v.Addresses.Has(ip) && (isLeaving || state.Of(e.env).Graph.Due())
+		return v.Addresses.Has(ip) && (isLeaving || e.env.Graph.Due())
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"towtank/agent/addresses/ownership"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/state"
 )
 
 // This file tells a decision which dependencies this node lacks, and which the other nodes announce that they lack.
@@ -36,7 +35,7 @@ func (v *view) worstOnPath(ips []netip.Addr) (worst dependency, worstStage owner
 
 // addFaults sets the stages in the situation s of the group's addresses.
 func (d *decider) addFaults(s *ownership.Situation) {
-	if state.IsStale(d.View) {
+	if d.View.IsStale() {
 		s.API = ownership.Failing
 	}
 	if s.Grade == boundary.GradePresent {

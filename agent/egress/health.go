@@ -5,9 +5,8 @@ import (
 
 	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
-	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 // dependency is something that this node needs in order to serve a pool address. The API server and the switch have no
@@ -49,20 +48,20 @@ var dependencyKinds = [...]struct {
 
 // health tracks the ownership.Stage of each dependency.
 type health struct {
-	env *tables.Env
+	env *concern.Env
 	// stages has the dependencies that are not working. timers has the timer that ends the stage of a dependency.
 	stages reads.Mutable[dependency, ownership.Stage]
 	timers map[dependency]boundary.Timer
 }
 
-func newHealth(env *tables.Env) *health {
-	s := state.Of(env)
+func newHealth(env *concern.Env) *health {
+	s := env.State
 	h := &health{
 		env:    env,
 		stages: reads.NewTable[dependency, ownership.Stage](s.Graph),
 		timers: map[dependency]boundary.Timer{},
 	}
-	s.Graph.Rule(func() { h.observe(dependency{kind: apiDependency}, state.IsStale(s.View)) })
+	s.Graph.Rule(func() { h.observe(dependency{kind: apiDependency}, s.View.IsStale()) })
 	s.Graph.Rule(func() { s.Impairment.Set(h.impairment()) })
 	s.LostDependencies = h.countFailed
 	return h

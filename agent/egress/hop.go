@@ -8,7 +8,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/lib/private"
 )
 
 // renderHop routes the tunnel traffic for an Egress IP to the node that holds the address. Normally ARP finds that
@@ -18,7 +17,7 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 		return rank
 	}
 	if holder, ok := v.holderAsRouter(ip); ok {
-		private.Of(v.pipeline()).ThroughHolder(l, ip, holder)
+		v.pipeline().ThroughHolder(l, ip, holder)
 	}
 	if !v.Cfg.Encrypts() {
 		return rank
@@ -54,7 +53,7 @@ func (v *view) holderAsRouter(ip netip.Addr) (netip.Addr, bool) {
 
 // installedRouter returns the next hop of this node's route to the holder of an Egress IP, if it has such a route.
 func (v *view) installedRouter(ip netip.Addr) netip.Addr {
-	installed, _ := v.store.Known(private.Of(v.pipeline()).HolderRoute(ip, netip.Addr{}).Key()).(host.Route)
+	installed, _ := v.store.Known(v.pipeline().HolderRoute(ip, netip.Addr{}).Key()).(host.Route)
 	return installed.Via
 }
 

@@ -10,7 +10,6 @@ import (
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/lib/private"
 )
 
 // allocateIP allocates the resources for an Egress IP that this node is responsible for. The address gets a route table
@@ -118,7 +117,7 @@ func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, a attachment, subn
 		// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
 		p.ProxyAddress(l, ip)
 	default:
-		private.Of(p).CardAddress(l, ip, a.card)
+		p.CardAddress(l, ip, a.card)
 	}
 	// The userspace datapath ends a tunnel only at an address of the bridge on which the packet arrives.
 	if a.isSecondCard && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
@@ -131,13 +130,13 @@ func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, a attachment, subn
 func (v *view) renderRoutes(l *pipeline.List, ip netip.Addr, mark uint16, a attachment, subnet *pipeline.Subnet) {
 	v.pipeline().SubnetRoutes(l, ip, mark, subnet)
 	for _, r := range a.routes {
-		private.Of(v.pipeline()).CardRoute(l, r, subnet.Table)
+		v.pipeline().CardRoute(l, r, subnet.Table)
 	}
 	if !slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
 		return
 	}
 	if a.isSecondCard {
-		private.Of(v.pipeline()).CardService(l, ip, mark, subnet.Link)
+		v.pipeline().CardService(l, ip, mark, subnet.Link)
 	} else {
 		v.pipeline().SubnetService(l, ip, mark, subnet)
 	}
@@ -150,10 +149,10 @@ func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr, a attachment) 
 		return
 	}
 	if v.isUsedByEgress(ip) {
-		private.Of(v.pipeline()).AcceptEgress(l, card)
+		v.pipeline().AcceptEgress(l, card)
 	}
 	if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
-		private.Of(v.pipeline()).AcceptService(l, card, ip)
+		v.pipeline().AcceptService(l, card, ip)
 	}
 }
 

@@ -39,7 +39,7 @@ func (o *owners) deriveSchedule(g *reads.Graph) {
 	// The present holders matter only in some cases, and most updates merely confirm the schedule.
 	o.observedHolder.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
 		chosen := o.scheduled.Peek(ip)
-		holdersMatter := o.Cfg.NoFailback || len(o.env.Readiness) > 0
+		holdersMatter := !o.Cfg.Failback || len(o.env.Membership.Readiness) > 0
 		contradicts := is != chosen && (is != "" || was == chosen)
 		if o.scheduled.Holds(ip) && holdersMatter && contradicts {
 			rule.Requeue(struct{}{})
@@ -107,7 +107,7 @@ func schedule(t *view, sorted []*v1beta1.Egress, holderOf func(netip.Addr) strin
 
 // isSticky reports whether an Egress IP stays on its current node as long as no other node has a better rank. That
 // requires failback to be off, and all agents to be known to run version 0.4 or later.
-func (v *view) isSticky() bool { return v.Cfg.NoFailback && !v.gossip().HashOnly }
+func (v *view) isSticky() bool { return !v.Cfg.Failback && !v.gossip().HashOnly }
 
 // placementRequests groups the pool addresses of the given Egresses into requests, each of which must be placed on one
 // node. The Egresses must be sorted oldest first, and the requests keep that order. An address that several Egresses

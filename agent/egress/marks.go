@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -16,7 +16,7 @@ import (
 // marks wraps the allocator of the packet marks of Egress IPs. It records who reads an address's mark, so that the
 // reader runs again when the mark changes.
 type marks struct {
-	all   *tables.Marks
+	all   *state.Marks
 	watch *reads.Watch[netip.Addr]
 }
 

@@ -4,9 +4,8 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
-	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 // owners decides which pool addresses this node holds. For each group of addresses, it calls ownership.Decide whenever
@@ -14,7 +13,7 @@ import (
 // node's claims by gossip.
 type owners struct {
 	*view
-	env     *tables.Env
+	env     *concern.Env
 	status  *statusUpdater
 	routers *routers
 	// publish sends claims by gossip. It is nil if the agent was started without a function for that.
@@ -33,8 +32,8 @@ type owners struct {
 
 // newOwners returns an owners that decides about each pool address whenever its inputs change. The caller must set the
 // result's field status before the first decision.
-func newOwners(env *tables.Env, v *view) *owners {
-	s := state.Of(env)
+func newOwners(env *concern.Env, v *view) *owners {
+	s := env.State
 	o := &owners{
 		view:      v,
 		env:       env,

@@ -42,7 +42,7 @@ spec: {ipRanges: [{start: %s, end: %[1]s}], nodeSelector: %s}`, p.ip, selector))
 // gossip lets the node converge, and then changes its view of the members.
 func (p *placement) gossip(change func(e *boundary.MembersEvent)) {
 	p.Converge(p.t)
-	e := p.Tables.Members()
+	e := p.Membership
 	change(&e)
 	p.Handle(e)
 }
@@ -65,8 +65,8 @@ func TestAddressIsPreparedThenAddedThenClaimed(t *testing.T) {
 	if text := p.Text(); !strings.Contains(text, "--to-source "+p.ip.String()) || p.hasAddress(text) {
 		t.Errorf("at first, want the SNAT rule without the address, got:\n%s", text)
 	}
-	if text := p.Converge(t); !p.hasAddress(text) || len(p.Claims) != 1 {
-		t.Errorf("in the end, want the address and its claim, got the claims %+v and:\n%s", p.Claims, text)
+	if text := p.Converge(t); !p.hasAddress(text) || len(p.Membership.Claims) != 1 {
+		t.Errorf("in the end, want the address and its claim, got the claims %+v and:\n%s", p.Membership.Claims, text)
 	}
 }
 
@@ -132,8 +132,8 @@ func TestPlacement(t *testing.T) {
 				want = append(want, *c.wantClaim)
 				want[0].IP = p.ip
 			}
-			if !slices.Equal(p.Claims, want) {
-				t.Errorf("the claims are %+v, want %+v", p.Claims, want)
+			if !slices.Equal(p.Membership.Claims, want) {
+				t.Errorf("the claims are %+v, want %+v", p.Membership.Claims, want)
 			}
 		})
 	}
@@ -151,7 +151,7 @@ spec: {ipRanges: [{start: %s, end: %[1]s}], nodeSelector: {}}`, second))
 	p.Apply(t, fmt.Sprintf(`kind: Egress
 metadata: {name: placed}
 spec: {appliedTo: {podSelector: {}}, externalIPPools: [p, q], egressIPs: [%s, %s]}`, p.ip, second))
-	p.Cfg.NoFailback = true
+	p.Cfg.Failback = false
 	p.gossip(func(e *boundary.MembersEvent) {
 		e.Claims = []boundary.Claim{
 			{IP: p.ip, Holder: "n1", Term: 7, Revision: 1},
@@ -163,7 +163,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [p, q], egressIPs: [%s, %s
 		{IP: p.ip, Holder: "n1", Term: 7, Revision: 1},
 		{IP: second, Holder: "n1", Term: 8, Revision: 1},
 	}
-	if !slices.Equal(p.Claims, want) {
-		t.Errorf("want the claims %+v, got %+v", want, p.Claims)
+	if !slices.Equal(p.Membership.Claims, want) {
+		t.Errorf("want the claims %+v, got %+v", want, p.Membership.Claims)
 	}
 }

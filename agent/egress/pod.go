@@ -59,7 +59,7 @@ func (e *Egress) noteStrict(key string) {
 			}
 		}
 	}
-	if strict := state.Of(e.env).StrictPods; len(addresses) > 0 {
+	if strict := e.env.StrictPods; len(addresses) > 0 {
 		strict.Set(key, addresses)
 	} else {
 		strict.Delete(key)
@@ -231,7 +231,7 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 // argument exceptions lists the destinations that need a different one.
 func (v *view) renderSource(l *pipeline.List, ip netip.Addr, defaultExit exit, exceptions routes) {
 	s := &conntrack.Source{
-		From: ip, As: defaultExit.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid,
+		From: ip, As: defaultExit.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.TrafficMode == config.Hybrid,
 		Except: v.isExempt,
 	}
 	for _, r := range exceptions {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"towtank/agent/reads"
-	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/host"
 )
@@ -41,7 +40,7 @@ func (v *view) usesProxyEntry(ip netip.Addr) bool {
 // deriveHeld keeps the table state.View.Held up to date. That table has the Service addresses that this node holds or
 // is taking, except those for which the node uses a proxy neighbour entry.
 func (e *Egress) deriveHeld() {
-	v, held := e.view, state.Of(e.env).Held
+	v, held := e.view, e.env.Held
 	reads.Each(v.serviceIPs.Table, netip.Addr.Compare, func(ip netip.Addr) {
 		held.Put(ip, true, v.serviceIPs.Has(ip) && !v.usesProxyEntry(ip))
 	})

@@ -73,7 +73,7 @@ func (v *view) whyTakenFrom(eg *v1beta1.Egress, node string) string {
 	switch ips := poolIPs(v.View, eg); {
 	case len(ips) == 0, slices.ContainsFunc(ips, v.isUnmanaged):
 		return why + ", and node " + v.Cfg.NodeName + " got it from an administrator"
-	case !v.Cfg.NoFailback:
+	case v.Cfg.Failback:
 		return why + ", and failback preferred node " + v.Cfg.NodeName
 	}
 	return why + ", which gave it up or was out of contact"

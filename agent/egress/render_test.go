@@ -7,12 +7,15 @@ import (
 	"testing"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/egress"
 	"towtank/agent/rendertest"
-	"towtank/agent/tables"
+	"towtank/datapath"
 )
 
-func newConcerns(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} }
+func newConcerns(env *concern.Env) []*concern.Concern {
+	return []*concern.Concern{egress.New(env).Concern}
+}
 
 // inBothPlacements runs test on a node that places addresses normally, and on a node that follows earlier releases.
 func inBothPlacements(t *testing.T, test func(t *testing.T, n *rendertest.Node)) {
@@ -52,14 +55,14 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: p%[1]d, egressIP: 192.168.2
 
 // The kernel hands whole TCP packets to a meter, of up to 64 KB: four of them have to fit into the burst.
 func TestBurstFitsTheKernelsPackets(t *testing.T) {
-	for datapath, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=2100"} {
+	for kind, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=2100"} {
 		n := rendertest.NewWithClaims(t, newConcerns)
-		n.Features.Datapath = datapath
+		n.SetFeatures(datapath.Features{Datapath: kind})
 		n.Apply(t, `kind: Egress
 metadata: {name: slow}
 spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.50, bandwidth: {rate: 1M, burst: 100k}}`)
 		if text := n.Text(); !strings.Contains(text, want) {
-			t.Errorf("datapath %s: want %s, got:\n%s", datapath, want, text)
+			t.Errorf("datapath %s: want %s, got:\n%s", kind, want, text)
 		}
 	}
 }

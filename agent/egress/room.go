@@ -52,7 +52,7 @@ func (r room) ask(ip netip.Addr, d demand) (fits, isAnswered bool) {
 // Call it after registering the rules that call room.ask, so that it sees all demands that one event has caused.
 func (v *view) deriveGrants(g *reads.Graph) {
 	g.Rule(func() {
-		reads.Replace(v.room.grants, grantsFor(v.room.demands.All(), v.capacity(v.Cfg.NodeName), !v.Cfg.NoFailback))
+		reads.Replace(v.room.grants, grantsFor(v.room.demands.All(), v.capacity(v.Cfg.NodeName), v.Cfg.Failback))
 	})
 }
 
@@ -113,7 +113,7 @@ func (v *view) seemsToHaveRoom(node string, g *group) bool {
 	}
 	for _, ip := range claimed {
 		tenant, isInUse := v.tenantOf(ip)
-		comesFirst := v.Cfg.NoFailback || tenant.compare(ageOf(g.egress)) <= 0
+		comesFirst := !v.Cfg.Failback || tenant.compare(ageOf(g.egress)) <= 0
 		if isInUse && comesFirst && !slices.Contains(g.ips, ip) {
 			left--
 		}
@@ -136,7 +136,7 @@ func (v *view) awaitsRoom(ip netip.Addr) bool {
 // takesFromAnotherNode reports whether this node has granted capacity to an address that another node claims. An agent
 // that has restarted may have yet to claim its own addresses, which makes no room anywhere.
 func (v *view) takesFromAnotherNode() bool {
-	return slices.ContainsFunc(v.room.grants.Keys(netip.Addr.Compare), func(ip netip.Addr) bool {
+	return slices.ContainsFunc(reads.Keys(v.room.grants.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
 		holder := v.Claims.Get(ip).Holder
 		return v.room.grants.Get(ip).fits && holder != "" && holder != v.Cfg.NodeName
 	})

@@ -9,9 +9,8 @@ import (
 	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
 	"towtank/agent/boundary/routerprobe"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
-	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 const (
@@ -84,7 +83,7 @@ type pathUse struct {
 // health.
 type routers struct {
 	*view
-	env        *tables.Env
+	env        *concern.Env
 	usesByPath *reads.Table[path, []pathUse]
 	watches    map[path]*routerWatch
 	// reported notifies the rules that depend on the results of a path's probes.
@@ -121,8 +120,8 @@ type watchPlan struct {
 	lacksRoute bool
 }
 
-func newRouters(env *tables.Env, v *view) *routers {
-	s := state.Of(env)
+func newRouters(env *concern.Env, v *view) *routers {
+	s := env.State
 	r := &routers{view: v, env: env, watches: map[path]*routerWatch{}, reported: reads.NewWatch[path](s.Graph)}
 	byAddress := func(a, b pathUse) int { return a.ip.Compare(b.ip) }
 	r.usesByPath = reads.Index(v.pathUses.Table, byAddress,
@@ -179,7 +178,7 @@ func (r *routers) updateWatch(p path) {
 		r.forget(p)
 		return
 	}
-	s := state.Of(r.env)
+	s := r.env.State
 	card, exists := s.Links.Lookup(p.card)
 	r.health.observe(dependency{linkDependency, p}, exists && !card.Up)
 	lacksCard := slices.ContainsFunc(uses, func(use pathUse) bool { return use.lacksCard })
@@ -258,7 +257,7 @@ func (r *routers) restart(p path) {
 	w := r.watches[p]
 	w.stop()
 	w.isPending = true
-	w.stop = state.Of(r.env).WatchRouter(w.hop, w.interval, func(result routerprobe.Result) {
+	w.stop = r.env.WatchRouter(w.hop, w.interval, func(result routerprobe.Result) {
 		r.record(p, result)
 		r.reported.Changed(p)
 	})

@@ -8,17 +8,16 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
 	"towtank/agent/serviceip"
-	"towtank/agent/state"
 	"towtank/agent/status"
-	"towtank/agent/tables"
 )
 
 // statusUpdater decides what this node writes into the statuses of Egresses, and when.
 type statusUpdater struct {
 	*view
-	env    *tables.Env
+	env    *concern.Env
 	writer *status.Writer[*v1beta1.Egress]
 	// epoch increases with each event that may change the holder of an address, such as a change of the members, of
 	// assignedNode or of the node's addresses. A node overwrites another node's status only once per epoch, and again
@@ -56,8 +55,8 @@ type statusWrite struct {
 // before and after the change.
 type conditionsChange struct{ from, to string }
 
-func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
-	s := state.Of(env)
+func newStatusUpdater(env *concern.Env, v *view) *statusUpdater {
+	s := env.State
 	w := &statusUpdater{
 		view: v, env: env, epoch: 1, epochEnds: reads.NewWatch[int](s.Graph), histories: map[string]*statusHistory{},
 		moveReasons: map[netip.Addr]string{},

@@ -13,7 +13,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/datapath"
 )
 
@@ -87,8 +86,8 @@ type view struct {
 // answers ARP requests for these copies.
 const ipvsLink = "kube-ipvs0"
 
-func newView(env *tables.Env) *view {
-	g, v := state.Of(env).Graph, state.Of(env).View
+func newView(env *concern.Env) *view {
+	g, v := env.Graph, env.View
 	reported := reads.Project(v.EgressesAt, func(_ netip.Addr, list []state.EgressAt) (holder string, known bool) {
 		for _, at := range list {
 			holder = cmp.Or(holder, at.Holder)
@@ -129,7 +128,7 @@ func newView(env *tables.Env) *view {
 		marks:          marks{env.Marks, reads.NewWatch[netip.Addr](g)},
 		subnets:        newSubnets(g),
 		networks:       reads.NewValue(g, &nodeNetworks{uplink: v.Cfg.Uplink}),
-		cardNodes:      newCardNodes(state.Of(env)),
+		cardNodes:      newCardNodes(env.State),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
 	return own
@@ -218,6 +217,6 @@ func (v *view) holdersInStatuses(ip netip.Addr) (nodes []string) {
 	return nodes
 }
 
-func (v *view) gossip() state.GossipState { return state.GossipOf(v.View) }
+func (v *view) gossip() state.GossipState { return v.View.Gossip() }
 
-func (v *view) member(node string) state.Member { return state.MemberOf(v.View, node) }
+func (v *view) member(node string) state.Member { return v.View.Member(node) }

@@ -20,7 +20,7 @@ func (e *Egress) bindVLANs() {
 	vlans := reads.Project(v.pathUses.Table, func(_ netip.Addr, use pathUse) (uint16, bool) {
 		return use.path.vlan, use.path.vlan != 0
 	})
-	concern.Bind(e.base, unit.EgressVLAN, concern.Units[netip.Addr]{
+	e.Bind(unit.EgressVLAN, concern.Units[netip.Addr]{
 		Keys:  concern.In(vlans.Keyed),
 		Needs: v.EgressSources(),
 		Render: func(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {

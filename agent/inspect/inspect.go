@@ -146,15 +146,15 @@ func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	env := loop.Env()
 	out := Service{Name: q.name, Objects: []Object{}}
 	if q.dst.IsValid() {
-		port, ok := services.At(env.Tables, q.dst, q.proto)
+		port, ok := services.At(env.State, q.dst, q.proto)
 		if !ok {
 			return out
 		}
 		out.Name, out.Port = port.Service, port.Name
 	}
-	out.Endpoints = services.Choices(env.Tables, services.Port{Service: out.Name, Name: out.Port}, q.dst.IsValid(),
+	out.Endpoints = services.Choices(env.State, services.Port{Service: out.Name, Name: out.Port}, q.dst.IsValid(),
 		client)
-	out.Affinity = services.Affinity(env.Tables, out.Name)
+	out.Affinity = services.Affinity(env.State, out.Name)
 	out.Objects = describeObjects(env.Store, services.Objects(env.Store, out.Name))
 	return out
 }

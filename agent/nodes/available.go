@@ -11,7 +11,7 @@ import (
 	"towtank/agent/reads"
 	"towtank/agent/state"
 	"towtank/agent/status"
-	"towtank/agent/tables"
+	"towtank/agent/unit"
 )
 
 // reasonNoRoute is the reason of the Node condition NetworkUnavailable while the cloud has no route to the node's Pods.
@@ -23,14 +23,14 @@ const reasonNoRoute = "NoRouteCreated"
 //
 // Without tunnels, Pods need the cloud's routes. A condition with the reason NoRouteCreated is then left for the cloud
 // to clear.
-func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
-	s := state.Of(env)
+func clearUnavailable(env *concern.Env, own *reads.Table[string, *corev1.Node]) {
+	s := env.State
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		i := slices.IndexFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue &&
 				(c.Reason != reasonNoRoute || env.Cfg.HasTunnel())
 		})
-		if i < 0 || !s.View.Synced(state.Restored, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) ||
+		if i < 0 || !s.View.Synced(state.Restored, state.OwnPorts) || !concern.Settled(env, unit.HostUnit) ||
 			s.View.CutOff() {
 			return nil, nil
 		}

@@ -6,17 +6,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/nodes/misreport"
 	"towtank/agent/reads"
 	"towtank/agent/state"
 	"towtank/agent/status"
-	"towtank/agent/tables"
 )
 
 // publishCorrections registers a writer that keeps the corrections of this node's InternalIPs in an annotation of its
 // Node, for the agents and the controller that start later. It records an Event for each new correction.
-func publishCorrections(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
-	v := state.Of(env).View
+func publishCorrections(env *concern.Env, own *reads.Table[string, *corev1.Node]) {
+	v := env.View
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		published := misreport.Of(node)
 		var all, added misreport.List
@@ -37,7 +37,7 @@ func publishCorrections(env *tables.Env, own *reads.Table[string, *corev1.Node])
 	status.NewWriter(env, status.Statuses[*corev1.Node]{Kind: boundary.KindNode, Objects: own, Want: want})
 }
 
-func warnOfCorrections(env *tables.Env, corrections misreport.List) {
+func warnOfCorrections(env *concern.Env, corrections misreport.List) {
 	node := boundary.Ref{Kind: boundary.KindNode, Name: env.Cfg.NodeName}
 	for _, c := range corrections {
 		message := fmt.Sprintf("The kubelet reports %s as the node's InternalIP, but that is an Egress or "+

@@ -14,61 +14,54 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/lib/private"
 )
-
-// Nodes is the part of the agent that sets up this node and its connectivity to other nodes.
-type Nodes struct{ *base }
-
-type base = concern.Concern
 
 // New creates the part of the agent that handles node-level networking. It also starts passing the Nodes' addresses to
 // the gossip layer, and maintaining this Node's NetworkUnavailable condition and annotations.
-func New(env *tables.Env) *Nodes {
+func New(env *concern.Env) *concern.Concern {
 	c := concern.New(env, concern.Hooks{Restore: func(dump []datapath.Object) { restore(env, dump) }})
-	v := state.Of(env).View
-	r := renderer{v, concern.Pipeline(env), concern.OnNode(env), state.Of(env).LeavingPooled.Table}
-	concern.Bind(c, unit.Host, concern.Units[string]{
+	v := env.View
+	r := renderer{v, concern.Pipeline(env), concern.OnNode(env), env.LeavingPooled.Table}
+	c.Bind(unit.Host, concern.Units[string]{
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,
 	})
-	concern.Bind(c, unit.Node, concern.Units[string]{
+	c.Bind(unit.Node, concern.Units[string]{
 		Keys: concern.In(v.Nodes.Keyed), Needs: []string{boundary.KindNode, state.Ports, state.Links}, Render: r.peer,
 	})
-	concern.Bind(c, unit.PodIP, concern.Units[netip.Addr]{
+	c.Bind(unit.PodIP, concern.Units[netip.Addr]{
 		Keys:   concern.In(v.Pooled.Keyed),
 		Needs:  []string{boundary.KindNode, state.Ports, state.Links, boundary.KindIPPool},
 		Render: r.podIP,
 	})
 	syncGossipPeers(env)
-	own := reads.Project(state.Of(env).Nodes.Table,
+	own := reads.Project(env.Nodes.Table,
 		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
 	clearUnavailable(env, own)
 	publishKey(env, own)
 	publishTransport(env, own)
 	publishCorrections(env, own)
-	return &Nodes{c}
+	return c
 }
 
 // restore reads from a dump of the node on which addresses the previous agent served node ports, and on which
 // nodes it knew Pods with IPPool addresses.
-func restore(env *tables.Env, dump []datapath.Object) {
-	node := private.Of(pipeline.Of(env.Tables))
-	reads.Replace(state.Of(env).FormerPooled, node.PooledPods(dump))
+func restore(env *concern.Env, dump []datapath.Object) {
+	node := pipeline.Of(env.State)
+	reads.Replace(env.FormerPooled, node.PooledPods(dump))
 	for _, o := range dump {
 		if a, ok := node.NodePortAddressOf(o); ok {
-			state.Of(env).FormerNodePortAddresses.Set(a, true)
+			env.FormerNodePortAddresses.Set(a, true)
 		}
 	}
 }
 
 // syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that can run an agent to
 // Members.SetPeers. The rule runs once the Nodes have synced, and again whenever the addresses change.
-func syncGossipPeers(env *tables.Env) {
-	s := state.Of(env)
-	peers := state.GossipAddresses(s)
+func syncGossipPeers(env *concern.Env) {
+	s := env.State
+	peers := s.GossipAddresses()
 	s.Graph.Rule(func() {
 		if s.View.Synced(boundary.KindNode) {
 			env.Members.SetPeers(maps.Clone(peers.All()))

@@ -11,7 +11,6 @@ import (
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/lib/private"
 )
 
 type renderer struct {
@@ -33,7 +32,7 @@ func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	pipeline.Add(l, gw, err)
 	if cfg.HasTunnel() {
 		tun, err := ovsdb.NewPort(ovsdb.PortSpec{
-			Name: cfg.ToNodes.Name, Type: cfg.Tunnel, OFPortRequest: cfg.ToNodes.OFPort,
+			Name: cfg.ToNodes.Name, Type: cfg.TunnelType, OFPortRequest: cfg.ToNodes.OFPort,
 			Options:     map[string]string{"key": "flow", "remote_ip": "flow"},
 			ExternalIDs: map[string]string{"towtank-type": ovsdb.RoleTunnel},
 		})
@@ -97,7 +96,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 // avoidIfDown adds the flows that steer direct server return away from the named node and its Pod CIDR pods, if that
 // node is down. A starting agent keeps the flows that it finds, until it has joined the gossip.
 func (r renderer) avoidIfDown(l *pipeline.List, name string, pods netip.Prefix) {
-	if state.IsDown(r.View, name) {
+	if r.View.IsDown(name) {
 		r.pipeline().PeerDown(l, unit.Node.Of(name), pods)
 		return
 	}
@@ -120,7 +119,7 @@ func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedenc
 		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
 	}
 	if r.leaving.Has(a) && r.Pooled.Has(a) && r.pipeline().Ready() {
-		private.Of(r.pipeline()).LeavingPod(l, unit.PodIP.Of(a), a)
+		r.pipeline().LeavingPod(l, unit.PodIP.Of(a), a)
 	}
 	return rank
 }

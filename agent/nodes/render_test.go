@@ -3,13 +3,13 @@ package nodes_test
 import (
 	"testing"
 
+	"towtank/agent/concern"
 	"towtank/agent/nodes"
 	"towtank/agent/rendertest"
-	"towtank/agent/tables"
 )
 
 // TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
-	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{nodes.New(env)} })
+	n := rendertest.New(t, func(env *concern.Env) []*concern.Concern { return []*concern.Concern{nodes.New(env)} })
 	rendertest.Check(t, "node.txt", n.Text())
 }

@@ -7,15 +7,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
 	"towtank/agent/status"
-	"towtank/agent/tables"
 )
 
 // publishTransport registers a writer that keeps the addresses of the transportInterface in an annotation of this
 // node's Node. Without that setting, the writer removes the annotation. It does not wait for the datapath, because the
 // other agents need the addresses for gossip.
-func publishTransport(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
+func publishTransport(env *concern.Env, own *reads.Table[string, *corev1.Node]) {
 	var addresses []string
 	for _, v6 := range []bool{false, true} {
 		if ip, ok := env.Cfg.Transport(v6); ok && env.Cfg.TransportInterface != "" {

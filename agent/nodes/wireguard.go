@@ -9,7 +9,7 @@ import (
 	"towtank/agent/reads"
 	"towtank/agent/state"
 	"towtank/agent/status"
-	"towtank/agent/tables"
+	"towtank/agent/unit"
 )
 
 // encryptTo adds the objects that send traffic for each transport address of the named node through WireGuard. It adds
@@ -29,8 +29,8 @@ func (r renderer) encryptTo(l *pipeline.List, name string) {
 // publishKey registers a writer that keeps this node's WireGuard public key in an annotation of its Node. The writer
 // removes the annotation if encryption is off. It waits until the node's basic network setup is installed. So a key
 // appears only when the node can decrypt with it, and disappears only when the node has stopped using it.
-func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
-	v := state.Of(env).View
+func publishKey(env *concern.Env, own *reads.Table[string, *corev1.Node]) {
+	v := env.View
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		key := ""
 		if env.Cfg.Encrypts() {
@@ -40,7 +40,7 @@ func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 			}
 		}
 		if node.Annotations[boundary.PublicKeyAnnotation] == key ||
-			!v.Synced(state.Restored, state.Links, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) {
+			!v.Synced(state.Restored, state.Links, state.OwnPorts) || !concern.Settled(env, unit.HostUnit) {
 			return nil, nil
 		}
 		return withAnnotation(node, boundary.PublicKeyAnnotation, key), nil

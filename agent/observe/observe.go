@@ -19,15 +19,14 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
 
 // Observer is the part of the agent that records and counts the connections on this node.
 type Observer struct {
-	*base
-	env      *tables.Env
+	*concern.Concern
+	env      *concern.Env
 	state    *state.State
 	pipeline func() *pipeline.Node
 
@@ -49,24 +48,23 @@ type Observer struct {
 	losses            lossCounters
 }
 
-type base = concern.Concern
 
 var onlyUnit = unit.Observe.Of(unit.Only)
 
 // New returns an Observer that has recorded no connections yet.
-func New(env *tables.Env) *Observer {
-	s := state.Of(env)
+func New(env *concern.Env) *Observer {
+	s := env.State
 	o := &Observer{
 		env: env, state: s, pipeline: concern.Pipeline(env), started: env.Clock.Now(),
 		leased:    reads.NewValue(s.Graph, new(bool)),
 		delivered: edgeCounts{capacity: maxDelivered}, denied: edgeCounts{capacity: maxDenied},
 	}
-	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.updateRecordingTime})
+	o.Concern = concern.New(env, concern.Hooks{Event: o.event, Advance: o.updateRecordingTime})
 	s.Graph.Rule(func() {
 		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
 		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
 	})
-	concern.Bind(o.base, unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed.Keyed), Render: o.render})
+	o.Bind(unit.Observe, concern.Units[string]{Keys: concern.In(s.Observed.Keyed), Render: o.render})
 	return o
 }
 

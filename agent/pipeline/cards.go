@@ -21,7 +21,7 @@ import (
 func markOfCard(c cards.Card) uint32 { return uint32(MarkMask - c.Number) }
 
 // CardAddress adds the pool address ip as an address of the named link.
-func (n privateNode) CardAddress(l *List, ip netip.Addr, link string) {
+func (n *Node) CardAddress(l *List, ip netip.Addr, link string) {
 	// The kernel does not choose a deprecated IPv6 address as a source, so the node's own address remains the default
 	// source on the link (RFC 6724, rule 3 before rule 8).
 	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: link, Deprecated: ip.Is6()})
@@ -29,7 +29,7 @@ func (n privateNode) CardAddress(l *List, ip netip.Addr, link string) {
 }
 
 // CardRoute adds a copy of the route r of other software to the route table of an Egress subnet.
-func (n privateNode) CardRoute(l *List, r datapath.LinkRoute, table uint32) {
+func (n *Node) CardRoute(l *List, r datapath.LinkRoute, table uint32) {
 	// The original shows that the router is on the link, so the copy needs no route to that router.
 	isOnlink := r.Onlink || r.Router.Is4()
 	route, err := host.NewRoute(host.Route{Dst: r.Dst, Via: r.Router, Dev: r.Link, Onlink: isOnlink, Table: table})
@@ -38,7 +38,7 @@ func (n privateNode) CardRoute(l *List, r datapath.LinkRoute, table uint32) {
 
 // AcceptEgress lets the IPv4 packets for Egress IPs pass the rp_filter of the card c. These are the replies to Pods,
 // and the tunnel packets of nodes in other subnets, which cannot use the route of ThroughHolder.
-func (n privateNode) AcceptEgress(l *List, c cards.Card) {
+func (n *Node) AcceptEgress(l *List, c cards.Card) {
 	n.acceptOn(l, c, fmt.Sprintf(
 		"-i %s -m connmark ! --mark 0x0/%#x -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY",
 		c.Link, MarkMask))
@@ -49,7 +49,7 @@ func (n privateNode) AcceptEgress(l *List, c cards.Card) {
 }
 
 // AcceptService lets the packets for the IPv4 load-balancer address ip pass the rp_filter of the card c.
-func (n privateNode) AcceptService(l *List, c cards.Card, ip netip.Addr) {
+func (n *Node) AcceptService(l *List, c cards.Card, ip netip.Addr) {
 	n.acceptOn(l, c, fmt.Sprintf("-d %s -i %s", hostPrefix(ip), c.Link))
 }
 
@@ -85,13 +85,13 @@ const metricHolder = 2048
 // ThroughHolder adds a route that sends the tunnel packets for the Egress IP ip to the transport address of its holder,
 // which must be in this node's subnet. The packets then stay out of the network of the holder's card, which this node
 // may not reach at all.
-func (n privateNode) ThroughHolder(l *List, ip, holder netip.Addr) {
+func (n *Node) ThroughHolder(l *List, ip, holder netip.Addr) {
 	r, err := host.NewRoute(n.HolderRoute(ip, holder))
 	Add(l, r, err)
 }
 
 // HolderRoute returns the route of ThroughHolder. Its key does not depend on holder.
-func (n privateNode) HolderRoute(ip, holder netip.Addr) host.Route {
+func (n *Node) HolderRoute(ip, holder netip.Addr) host.Route {
 	own, _ := n.Cfg.Transport(ip.Is6())
 	r := host.Route{
 		Dst: hostPrefix(ip), Via: holder, Dev: n.Cfg.Uplink, Src: own, Table: hostTable, Metric: metricHolder,

@@ -43,7 +43,7 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	if n.nodeMark() == 0 {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
-		if n.Cfg.Traffic == config.Hybrid {
+		if n.Cfg.TrafficMode == config.Hybrid {
 			// When a route replaces a tunnel, connections keep that source until their entries are flushed.
 			rule(l, v6, "filter", chainForward, bandForged, "-s %s ! -o %s -m conntrack --ctrepldst %s -j DROP",
 				ServiceVIP(v6), gateway, NodePortVIP(v6))

@@ -61,7 +61,7 @@ func (n *Node) HasStaleSource(e datapath.ConntrackEntry, wanted func(datapath.Ke
 //
 // The function hasAddress must report whether a device has a global address of an IP family. A device without one
 // borrows the address of another device. The function wanted is that of HasStaleSource.
-func (n privateNode) HasLeftItsDevice(
+func (n *Node) HasLeftItsDevice(
 	e datapath.ConntrackEntry, exits []string, hasAddress func(link string, v6 bool) bool,
 	wanted func(datapath.Key) datapath.Object,
 ) bool {
@@ -73,13 +73,13 @@ func (n privateNode) HasLeftItsDevice(
 	if len(exits) == 0 || slices.ContainsFunc(exits, mayKeepSource) {
 		return false
 	}
-	isMasqueradedPod := !n.Cfg.NoSNAT && e.Mark&MarkMask == 0 && sourceCheck{n.Node, wanted}.locate(client) == atLocalPod
+	isMasqueradedPod := !n.Cfg.NoSNAT && e.Mark&MarkMask == 0 && sourceCheck{n, wanted}.locate(client) == atLocalPod
 	return isMasqueradedPod || client == ServiceVIP(client.Is6())
 }
 
 // IsPod reports whether the node routes the address a to a Pod. The function wanted is that of HasStaleSource.
-func (n privateNode) IsPod(a netip.Addr, wanted func(datapath.Key) datapath.Object) bool {
-	return sourceCheck{n.Node, wanted}.locate(a).isPod()
+func (n *Node) IsPod(a netip.Addr, wanted func(datapath.Key) datapath.Object) bool {
+	return sourceCheck{n, wanted}.locate(a).isPod()
 }
 
 // hasFormerTarget reports whether the host's entry e translates a node port or an external IP to a virtual address that

@@ -20,7 +20,7 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	c := Cookie(CookieEgressIP, unit)
 	tunnelled := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
 	flow(l, c, TableEgressMark, 200, tunnelled, n.markActions(mark)...)
-	if n.Cfg.Traffic == config.Hybrid {
+	if n.Cfg.TrafficMode == config.Hybrid {
 		n.repliesByTunnel(l, ip)
 		// Agents up to 0.4.0 route the replies past the bridge, so the bridge may have seen only one direction of an
 		// open connection.

@@ -59,7 +59,7 @@ func (n *Node) addForwardRules(l *List, podCIDR netip.Prefix) {
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", gateway, src, pods)
 	}
-	if n.Cfg.Traffic != config.Encap { // the host's own connections to routed endpoints need translation too
+	if n.Cfg.TrafficMode != config.Encap { // the host's own connections to routed endpoints need translation too
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-s %s ! -o %s -m conntrack --ctstate INVALID -j DROP", ServiceVIP(v6), gateway)
 	}

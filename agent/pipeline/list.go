@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
 	"towtank/datapath"
 )
 
@@ -37,8 +36,8 @@ func (l *List) Say(ref boundary.Ref, reason, format string, args ...any) {
 
 // Rendering returns the collected objects, Events and errors in the form that Concern.Render returns. The parameter
 // prec decides whose object is installed if another unit wants an object with the same key.
-func (l *List) Rendering(prec datapath.Precedence) tables.Rendering {
-	return tables.Rendering{Objects: l.objects, Precedence: prec, Events: l.events, Err: l.Err()}
+func (l *List) Rendering(prec datapath.Precedence) Rendering {
+	return Rendering{Objects: l.objects, Precedence: prec, Events: l.events, Err: l.Err()}
 }
 
 // Objects returns the objects that have been added so far.
@@ -47,3 +46,15 @@ func (l *List) Objects() []datapath.Object { return l.objects }
 // Err returns the joined errors of the objects that could not be built, or nil. An error means a bug in the renderer or
 // invalid input.
 func (l *List) Err() error { return errors.Join(l.errs...) }
+
+// Rendering is the desired state that the agent has computed for one unit, such as a Pod sandbox or a Service port. It
+// has the flows, routes and other objects that the unit wants on the node, and the unit's Kubernetes Events.
+type Rendering struct {
+	Objects    []datapath.Object
+	Precedence datapath.Precedence
+	// Events are the Kubernetes Events that describe the unit's current state. Each is written once, however many units
+	// render it.
+	Events []boundary.Event
+	// Err reports objects that could not be rendered, because of invalid input or a bug in the renderer.
+	Err error
+}

@@ -12,11 +12,9 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/pipeline/virtual"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
@@ -91,40 +89,23 @@ type Node struct {
 	recirculates bool        // see datapath.Features.Recirculates
 	view         *state.View // nil if the Node was not created by Of
 
-	//lint:ignore U1000 private.Of uses it
-	nodePart
 }
 
-type nodePart = private.Part[privateNode]
 
-// privateNode has the methods of a Node that are not for users. Other packages reach them with private.Of, if the
-// Node was created by Of.
-type privateNode struct{ *Node }
 
 // Of returns a Node with the current configuration, OpenFlow port numbers and datapath features from the agent's
 // tables.
-func Of(t *tables.Tables) *Node {
-	features := t.Features
-	var view *state.View
-	if s := state.Of(t); s != nil {
-		view, features = s.View, s.View.Features() // the same features, but this read is recorded
-	}
+func Of(s *state.State) *Node {
+	features := s.View.Features()
 	n := &Node{
-		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
-		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != modes.KernelDatapath,
-		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
+		Cfg: s.Cfg, GW: s.Ports.Get(s.Cfg.ToHost.Name).OFPort, TUN: s.Ports.Get(s.Cfg.ToNodes.Name).OFPort,
+		GWMAC: GatewayMAC(s.Cfg), MarkInMAC: features.Datapath != modes.KernelDatapath,
+		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: s.View,
 	}
-	private.Of(n).Node = n
 	if n.requiresEncryption() && n.MarkInMAC {
 		n.TUN = 0 // Open vSwitch restarted with the userspace datapath, whose tunnels would bypass WireGuard
 	}
 	return n
-}
-
-// Ready reports whether the port numbers that flows need are known: the gateway's and, if the node has a tunnel, the
-// tunnel's.
-func Ready(t *tables.Tables) bool {
-	return ready(t.Cfg, t.OFPort(t.Cfg.ToHost.Name), t.OFPort(t.Cfg.ToNodes.Name))
 }
 
 func ready(cfg *config.Config, gw, tun uint32) bool { return gw != 0 && (tun != 0 || !cfg.HasTunnel()) }

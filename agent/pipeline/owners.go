@@ -43,7 +43,7 @@ type ownerFinder struct {
 
 // Owners returns the ownerFinder for a node that has the given unowned objects, in any order. The function onNode
 // reports whether the node has an object with a key.
-func (n privateNode) Owners(unowned []datapath.Object, onNode func(datapath.Key) bool) *ownerFinder {
+func (n *Node) Owners(unowned []datapath.Object, onNode func(datapath.Key) bool) *ownerFinder {
 	w := &ownerFinder{gateway: n.Cfg.ToHost.Name, onNode: onNode, podIPCookies: map[uint64]bool{}}
 	hostCookie := CookieOf(unit.Host.Of(unit.Only))
 	for _, o := range unowned {

@@ -74,7 +74,7 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 // LeavingPod adds the flow that drops the packets for a local Pod's IPPool address a while its sandbox is being
 // removed. The flows of Sandbox go before the host's route does. The host would meanwhile track a connection that it
 // does not masquerade, and later send its packets to the default router with the client's address.
-func (privateNode) LeavingPod(l *List, unit string, a netip.Addr) {
+func (*Node) LeavingPod(l *List, unit string, a netip.Addr) {
 	flow(l, Cookie(CookieNode, unit), TableL3Forwarding, 199, terms(of.IPFamily(a.Is6()), of.DstAddr(a)))
 }
 
@@ -158,7 +158,7 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 		n.addViaHostFlow(l, c, cidr)
 		return
 	}
-	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
+	if n.Cfg.TrafficMode == config.Hybrid { // see repliesByTunnel
 		flow(l, c, TableL3Forwarding, 202,
 			terms(ip, of.Dst(cidr), of.CTStateText("+rpl+trk"), ctSource.Is(fromTunnel), regSource.Is(fromGateway)),
 			append(n.toTunnel(peer), of.Goto(TableDecTTL))...)

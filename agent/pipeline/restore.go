@@ -16,7 +16,7 @@ import (
 
 // NodePortAddressOf returns the address of the node for which NodePortAddress or NodePort has built the object o. It
 // returns false for all other objects.
-func (privateNode) NodePortAddressOf(o datapath.Object) (netip.Addr, bool) {
+func (*Node) NodePortAddressOf(o datapath.Object) (netip.Addr, bool) {
 	switch t := o.(type) {
 	case *of.Flow:
 		if t.Table() == TableNodePortMark {
@@ -33,7 +33,7 @@ func (privateNode) NodePortAddressOf(o datapath.Object) (netip.Addr, bool) {
 
 // PooledPods returns the remote Pods with IPPool addresses to which the objects in dump lead. It maps the address of
 // each Pod to the address of its node.
-func (privateNode) PooledPods(dump []datapath.Object) map[netip.Addr]netip.Addr {
+func (*Node) PooledPods(dump []datapath.Object) map[netip.Addr]netip.Addr {
 	nextHops := map[netip.Prefix]netip.Addr{}
 	for _, o := range dump {
 		if r, isRoute := o.(host.Route); isRoute && r.Table == hostTable {
@@ -56,7 +56,7 @@ func (privateNode) PooledPods(dump []datapath.Object) map[netip.Addr]netip.Addr 
 
 // RulesOfDestination recognises a flow that PolicyClause has built for egress rules with a single address as their
 // peer. It returns that address and the rules' conjunction IDs. For all other objects, it returns no IDs.
-func (privateNode) RulesOfDestination(o datapath.Object) (peer netip.Addr, ids []uint32) {
+func (*Node) RulesOfDestination(o datapath.Object) (peer netip.Addr, ids []uint32) {
 	f, isFlow := o.(*of.Flow)
 	if !isFlow || f.Table() < tableEgressAdmin || f.Table() > tableOf(policy.Egress, policy.Baseline) {
 		return peer, nil

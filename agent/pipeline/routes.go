@@ -121,7 +121,7 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 		n.routeViaBridge(l, cidr)
 		return
 	}
-	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
+	if n.Cfg.TrafficMode == config.Hybrid { // see repliesByTunnel
 		n.routeViaBridgeIn(l, replyTable, cidr)
 	}
 	// For a peer in another subnet, only the network between the nodes can have a route.
@@ -134,4 +134,4 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 }
 
 // EgressAddress adds the Egress IP ip as an address of the uplink.
-func (n *Node) EgressAddress(l *List, ip netip.Addr) { privateNode{n}.CardAddress(l, ip, n.Cfg.Uplink) }
+func (n *Node) EgressAddress(l *List, ip netip.Addr) { n.CardAddress(l, ip, n.Cfg.Uplink) }

@@ -29,7 +29,7 @@ func (s *Segment) toUplink() []of.Action {
 }
 
 // EnterSegment returns the actions with which the agent sends a frame to the segment s, as one of its interfaces.
-func (privateNode) EnterSegment(s *Segment) []of.Action {
+func (*Node) EnterSegment(s *Segment) []of.Action {
 	return []of.Action{regSegment.Set(s.id()), of.Resubmit(TableSegment)}
 }
 

@@ -149,7 +149,7 @@ func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 // replies, but no request: kube-proxy may translate a request to another node's address, which the card's router cannot
 // reach. The endpoint may also be a process of this node, whose replies pass OUTPUT instead of PREROUTING.
 // AcceptService lets the requests pass a strict rp_filter.
-func (n privateNode) CardService(l *List, ip netip.Addr, mark uint16, card string) {
+func (n *Node) CardService(l *List, ip netip.Addr, mark uint16, card string) {
 	v6 := ip.Is6()
 	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	markRule(l, v6, bandSave+21, "-d %s -i %s -m conntrack --ctstate NEW -j CONNMARK --set-xmark %s", hostPrefix(ip),

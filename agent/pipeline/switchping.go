@@ -11,7 +11,7 @@ import (
 
 // PingThroughTunnel returns the actions and the frame of a packet-out that sends p through the tunnel, also if the
 // route to p.To needs none. The reply returns through the tunnel, and reaches the host.
-func (n privateNode) PingThroughTunnel(p membership.SwitchPing) (actions []of.Action, frame []byte) {
+func (n *Node) PingThroughTunnel(p membership.SwitchPing) (actions []of.Action, frame []byte) {
 	const echoRequest, echoRequest6 = 8, 128
 	packet := dns.Packet{From: p.From, To: p.To, Proto: of.ProtoICMP, Data: make([]byte, 8)}
 	packet.Data[0] = echoRequest

@@ -7,7 +7,6 @@ import (
 	"towtank/agent/state"
 	"towtank/datapath/advertise"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // announceAgain is the time after which an announcement is repeated, in case the physical network has lost it.
@@ -35,7 +34,7 @@ func (p *Pods) sendAnnouncements(s *state.Sandbox) {
 	if err != nil || port == 0 {
 		return
 	}
-	flood := private.Of(p.renderer.pipeline()).EnterSegment(p.renderer.segment(s.Wire))
+	flood := p.renderer.pipeline().EnterSegment(p.renderer.segment(s.Wire))
 	for _, ip := range s.IPs {
 		p.state.PacketOut(port, flood, advertise.Frame(mac, ip.Addr()))
 	}

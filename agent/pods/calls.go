@@ -14,7 +14,6 @@ import (
 	"towtank/agent/concern"
 	"towtank/agent/pipeline"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -106,7 +105,7 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 		}
 	}
 	p.lastCall++
-	c := &call{p: p, req: req, unit: tables.SandboxUnit(req.Attachment), number: p.lastCall}
+	c := &call{p: p, req: req, unit: unit.Sandbox.Of(req.Attachment), number: p.lastCall}
 	p.calls[req.Attachment] = append(p.calls[req.Attachment], c)
 	p.hasCalls.Set(req.Attachment, true)
 	if req.Verb == boundary.CNIAdd || req.Verb == boundary.CNICheck {
@@ -133,7 +132,7 @@ func (p *Pods) isDeviceBeingAdded(req *boundary.CNIRequest) bool {
 // mayHaveSandbox reports whether the given attachment has a sandbox. It is also true until the agent has restored the
 // sandboxes that existed at its start.
 func (p *Pods) mayHaveSandbox(a boundary.Attachment) bool {
-	return !p.isRestored() || p.wanted.Get(tables.SandboxUnit(a)) != nil
+	return !p.isRestored() || p.wanted.Get(unit.Sandbox.Of(a)) != nil
 }
 
 func failed(code int, format string, args ...any) boundary.CNIReply {

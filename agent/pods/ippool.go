@@ -19,7 +19,7 @@ import (
 	"towtank/agent/pools"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
+	"towtank/agent/unit"
 )
 
 // A Pod may request addresses from IPPools. A pool's status is the only record of which container has which address. An
@@ -325,7 +325,7 @@ func (p *Pods) releaseUnused() {
 const releaseDelay = 10 * time.Second
 
 // delayRelease keeps the IPPool addresses of a removed sandbox allocated for releaseDelay. The argument is the
-// sandbox's name (see tables.SandboxUnit).
+// sandbox's name (see unit.Sandbox.Of).
 func (p *Pods) delayRelease(unit string) {
 	p.coolingDown.Set(unit, true)
 	p.env.Clock.AfterFunc(releaseDelay, boundary.Work, func() { p.coolingDown.Delete(unit) })
@@ -344,9 +344,9 @@ func (p *Pods) delayReleaseAtStart() {
 	}
 }
 
-// unitOf returns the name of the sandbox that owns an IPPool address (see tables.SandboxUnit).
+// unitOf returns the name of the sandbox that owns an IPPool address (see unit.Sandbox.Of).
 func unitOf(o *v1beta1.PodOwner) string {
-	return tables.SandboxUnit(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
+	return unit.Sandbox.Of(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }
 
 // isReleasable reports whether the IPPool address of the container o may be released by this agent. That requires that

@@ -8,10 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/pods/podinterface"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 // interfaceReminder is the interval at which the Event is repeated, because towtank check ignores old Events.
@@ -20,7 +20,7 @@ const interfaceReminder = time.Minute
 // interfaceWatcher records Events on the running Pods of this node that have no interface. Nothing else shows such a
 // Pod: it stays Ready and an endpoint of its Services, unless it has a readiness probe.
 type interfaceWatcher struct {
-	env   *tables.Env
+	env   *concern.Env
 	state *state.State
 	// byPod has an entry for each Pod that lacks its interface, by namespace/name.
 	byPod map[string]*missingInterface
@@ -31,8 +31,8 @@ type missingInterface struct {
 	isReported bool
 }
 
-func watchInterfaces(env *tables.Env) {
-	w := &interfaceWatcher{env: env, state: state.Of(env), byPod: map[string]*missingInterface{}}
+func watchInterfaces(env *concern.Env) {
+	w := &interfaceWatcher{env: env, state: env.State, byPod: map[string]*missingInterface{}}
 	reads.Each(w.state.Pods.Table, strings.Compare, w.update)
 }
 

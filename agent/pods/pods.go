@@ -17,15 +17,14 @@ import (
 	"towtank/agent/pools"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
 
 // Pods is the part of the agent that answers CNI requests and sets up the network interfaces of this node's Pods.
 type Pods struct {
-	*base
-	env      *tables.Env
+	*concern.Concern
+	env      *concern.Env
 	state    *state.State
 	view     *state.View
 	renderer *renderer
@@ -59,15 +58,14 @@ type Pods struct {
 	leaks       leaks
 }
 
-type base = concern.Concern
 
 // needs lists the inputs that must have synced before sandboxes are rendered: the Pods, the OVS ports and the links. A
 // CNI ADD also waits for its own Pod and for the Pod's Egress.
 var needs = []string{boundary.KindPod, state.Ports, state.Links}
 
 // New creates the part of the agent that handles CNI requests, and registers it with the agent's environment env.
-func New(env *tables.Env) *Pods {
-	s := state.Of(env)
+func New(env *concern.Env) *Pods {
+	s := env.State
 	p := &Pods{
 		env:              env,
 		state:            s,
@@ -83,14 +81,14 @@ func New(env *tables.Env) *Pods {
 		allocations:      map[string][]*pendingAllocation{},
 		links:            map[string]linkHistory{},
 	}
-	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
+	p.Concern = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes
 	attachments := reads.Index(sandboxes, strings.Compare,
 		func(name string, s *state.Sandbox, add func(boundary.Attachment, string)) { add(s.Attachment, name) })
 	p.byHostIf = reads.Index(p.wanted.Table, strings.Compare,
 		func(name string, s *state.Sandbox, add func(string, string)) { add(s.HostIf, name) })
 	p.byAddress = reads.Index(p.wanted.Table, strings.Compare, addressesOf)
-	concern.Bind(p.base, unit.Sandbox, concern.Units[boundary.Attachment]{
+	p.Bind(unit.Sandbox, concern.Units[boundary.Attachment]{
 		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.renderSandbox, Refused: p.refused,
 		About: p.about,
 	})
@@ -202,6 +200,6 @@ func (p *Pods) about(a boundary.Attachment) []string {
 // networkReady reports whether the node can accept Pods. The Pods, OVS ports and links must have synced, and the node's
 // basic network setup must be installed.
 func (p *Pods) networkReady() bool {
-	return p.Ready("") && p.env.Store.Has(tables.HostUnit) && p.env.Store.Realised(tables.HostUnit) &&
+	return p.Ready("") && p.env.Store.Has(unit.HostUnit) && p.env.Store.Realised(unit.HostUnit) &&
 		p.view.Synced(state.OwnPorts)
 }

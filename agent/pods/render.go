@@ -10,7 +10,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -26,15 +25,15 @@ type renderer struct {
 	bindings portBindings
 }
 
-func newRenderer(env *tables.Env) *renderer {
-	v := state.Of(env).View
+func newRenderer(env *concern.Env) *renderer {
+	v := env.View
 	segments := reads.Index(v.Sandboxes, strings.Compare,
 		func(_ string, s *state.Sandbox, add func(boundary.Wire, string)) {
 			if !s.First() {
 				add(segmentOf(s.Wire), s.HostIf)
 			}
 		})
-	bindings := portBindings{v, reads.NewTable[string, portBinding](state.Of(env).Graph)}
+	bindings := portBindings{v, reads.NewTable[string, portBinding](env.Graph)}
 	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments, bindings}
 }
 

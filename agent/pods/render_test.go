@@ -3,13 +3,13 @@ package pods_test
 import (
 	"testing"
 
+	"towtank/agent/concern"
 	"towtank/agent/pods"
 	"towtank/agent/rendertest"
-	"towtank/agent/tables"
 )
 
 // TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
-	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{pods.New(env)} })
+	n := rendertest.New(t, func(env *concern.Env) []*concern.Concern { return []*concern.Concern{pods.New(env).Concern} })
 	rendertest.Check(t, "node.txt", n.Text())
 }

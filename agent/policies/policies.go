@@ -16,32 +16,29 @@ import (
 	"towtank/agent/concern"
 	"towtank/agent/policies/policy"
 	"towtank/agent/policies/rule"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 )
 
 // Policies is the part of the agent that enforces or audits network policies, and warns about policies that have no
 // effect.
 type Policies struct {
-	*base
-	env *tables.Env
+	env *concern.Env
 	// pendingWarnings has the warnings that are not recorded yet, by policy key. They wait until the members are known,
 	// because the members determine which agent records each one.
 	pendingWarnings map[string]*boundary.Event
 	timer           boundary.Timer
 }
 
-type base = concern.Concern
-
 // New creates the part of the agent that handles network policies. That part renders policy flows only if the
 // configuration enforces or audits policies.
-func New(env *tables.Env) *Policies {
+func New(env *concern.Env) *concern.Concern {
 	p := &Policies{env: env, pendingWarnings: map[string]*boundary.Event{}}
-	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
+	c := concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
 	if env.Cfg.HasPolicies() {
-		policy.Bind(p.base, env)
+		policy.Bind(c, env)
 	}
-	return p
+	return c
 }
 
 func (p *Policies) restore(dump []datapath.Object) {
@@ -92,7 +89,8 @@ func (p *Policies) handleEvent(ev any, old runtime.Object) {
 		return
 	}
 	// The reporter cannot be elected until this agent has joined the membership.
-	if len(p.pendingWarnings) == 0 || !p.env.MembersKnown || !slices.Contains(p.env.Alive, p.env.Cfg.NodeName) {
+	members := p.env.Membership
+	if len(p.pendingWarnings) == 0 || !members.Joined || !slices.Contains(members.Alive, p.env.Cfg.NodeName) {
 		return
 	}
 	if p.timer != nil {
@@ -113,7 +111,7 @@ const warningDelay = 3 * time.Second
 // recordWarning records the queued warning Event for the policy with the given key, if this node is elected to report
 // on that policy.
 func (p *Policies) recordWarning(key string) {
-	if p.env.Spokesman(key) != p.env.Cfg.NodeName {
+	if state.ElectReporter(key, p.env.Membership.Alive) != p.env.Cfg.NodeName {
 		return
 	}
 	e := p.pendingWarnings[key]

@@ -10,19 +10,19 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
 // network tracks the addresses that the cluster already uses for Nodes, Pod networks and ClusterIPs. The controller
 // never allocates these addresses, even if a pool's ranges include them. If a node's address became an Egress IP, for
 // example, packets for that node could go to the node that holds the Egress IP instead.
 type network struct {
-	*tables.Tables
+	*state.State
 	clusterIPs map[netip.Addr]string // the key of the Service that has each ClusterIP
 }
 
 func newNetwork() *network {
-	return &network{tables.New(&config.Config{}), map[netip.Addr]string{}}
+	return &network{state.New(&config.Config{}), map[netip.Addr]string{}}
 }
 
 // handle applies the event of a Node or Service, and reports whether any of its addresses changed.
@@ -30,11 +30,11 @@ func (n *network) handle(e boundary.ObjectEvent) bool {
 	old := n.Apply(e)
 	if e.Kind == boundary.KindNode {
 		was, _ := old.(*corev1.Node)
-		return !tables.SameAddresses(was, n.Nodes[e.Key])
+		return !sameAddresses(state.NodeOf(was), state.NodeOf(n.Nodes.Peek(e.Key)))
 	}
 	was, _ := old.(*corev1.Service)
 	before := clusterIPs(was)
-	now := clusterIPs(n.Services[e.Key])
+	now := clusterIPs(n.Services.Peek(e.Key))
 	for _, ip := range before {
 		if n.clusterIPs[ip] == e.Key {
 			delete(n.clusterIPs, ip)
@@ -72,10 +72,10 @@ func (n *network) owner(ip netip.Addr, isAllocated bool) string {
 	if svc := n.clusterIPs[ip]; svc != "" {
 		return "the ClusterIP of Service " + svc
 	}
-	if nodes := n.NodesAt(ip); len(nodes) > 0 && !isAllocated {
+	if nodes := n.View.NodesAt.Get(ip); len(nodes) > 0 && !isAllocated {
 		return "the address of Node " + nodes[0]
 	}
-	return n.OwnAddress(ip, "")
+	return n.View.OwnAddress(ip, "")
 }
 
 // families returns the IP families of the Nodes' Pod networks, as false for IPv4 and true for IPv6. It returns both if
@@ -83,8 +83,8 @@ func (n *network) owner(ip netip.Addr, isAllocated bool) string {
 func (n *network) families() []bool {
 	has := map[bool]bool{}
 	//determinism:ignore each family is noted by itself
-	for _, node := range n.Nodes {
-		for _, cidr := range tables.NodePodCIDRs(node) {
+	for _, node := range n.Nodes.All() {
+		for _, cidr := range state.NodeOf(node).PodCIDRs {
 			has[cidr.Addr().Is6()] = true
 		}
 	}
@@ -93,7 +93,7 @@ func (n *network) families() []bool {
 
 // lastOwned returns the last address of the Pod network that contains ip, or ip itself if there is no such network.
 func (n *network) lastOwned(ip netip.Addr) netip.Addr {
-	for _, p := range tables.NodePodCIDRs(n.Nodes[n.NodeOfPods(ip)]) {
+	for _, p := range state.NodeOf(n.Nodes.Peek(n.View.NodeOfPods(ip))).PodCIDRs {
 		if p.Contains(ip) {
 			return lastOf(p)
 		}
@@ -106,7 +106,7 @@ func (n *network) lastOwned(ip netip.Addr) netip.Addr {
 func (n *network) overlap(p *pool) string {
 	var lowest netip.Addr
 	look := func(ip netip.Addr) {
-		if p.contains(ip) && n.OwnAddress(ip, "") != "" && (!lowest.IsValid() || ip.Less(lowest)) {
+		if p.contains(ip) && n.View.OwnAddress(ip, "") != "" && (!lowest.IsValid() || ip.Less(lowest)) {
 			lowest = ip
 		}
 	}
@@ -114,11 +114,11 @@ func (n *network) overlap(p *pool) string {
 		look(s.first)
 	}
 	//determinism:ignore the lowest address is the same in any order
-	for _, node := range n.Nodes {
-		for _, ip := range tables.NodeAddresses(node) {
+	for _, node := range n.Nodes.All() {
+		for _, ip := range state.NodeOf(node).Addresses {
 			look(ip)
 		}
-		for _, cidr := range tables.NodePodCIDRs(node) {
+		for _, cidr := range state.NodeOf(node).PodCIDRs {
 			look(cidr.Addr())
 			look(config.GatewayOf(cidr))
 		}
@@ -126,5 +126,10 @@ func (n *network) overlap(p *pool) string {
 	if !lowest.IsValid() {
 		return ""
 	}
-	return fmt.Sprintf("%s is %s", lowest, n.OwnAddress(lowest, ""))
+	return fmt.Sprintf("%s is %s", lowest, n.View.OwnAddress(lowest, ""))
+}
+
+// sameAddresses reports whether two versions of a Node have the same addresses and Pod networks.
+func sameAddresses(a, b *state.Node) bool {
+	return slices.Equal(a.PodCIDRs, b.PodCIDRs) && slices.Equal(a.Addresses, b.Addresses)
 }

@@ -41,7 +41,7 @@ func (c *Controller) newRequest(eg *v1beta1.Egress, want []v1beta1.EgressAddress
 	if ip := lostAddress(eg); ip != "" {
 		k.set(0, ip)
 	}
-	if svc := c.network.Services[eg.Name]; serviceip.IsService(eg) && svc != nil && len(svc.Spec.IPFamilies) > 0 {
+	if svc := c.network.Services.Peek(eg.Name); serviceip.IsService(eg) && svc != nil && len(svc.Spec.IPFamilies) > 0 {
 		k.dual = len(svc.Spec.IPFamilies) > 1
 		k.requested = svc.Spec.LoadBalancerIP
 		k.families = slices.DeleteFunc([]bool{false, true}, func(v6 bool) bool {
@@ -163,7 +163,7 @@ func (c *Controller) mayShare(a, b addressUser) bool {
 
 // allowsSharing reports whether the named Egress represents a Service that allows other Services to share its address.
 func (c *Controller) allowsSharing(egress string) bool {
-	svc := c.network.Services[egress]
+	svc := c.network.Services.Peek(egress)
 	return svc != nil && svc.Annotations[sharedAnnotation] == "true"
 }
 

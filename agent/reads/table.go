@@ -22,8 +22,6 @@ type Table[K comparable, V any] struct {
 	Has func(K) bool
 	// Len returns the number of rows. The reader then depends on the set of keys, but not on the values.
 	Len func() int
-	// Keys calls the function Keys. Programs that were written against 0.3 and 0.4 use it.
-	Keys func(order func(a, b K) int) []K
 	// All returns all rows. The reader then depends on every row.
 	All func() map[K]V
 	// Peek is like Get, but records no dependency. It is for code that learns of changes through Follow.
@@ -140,7 +138,6 @@ func newReadOnly[K comparable, V any](s *store[K, V]) *Table[K, V] {
 		s.watch.Read(k)
 		return t.Holds(k)
 	}
-	t.Keys = func(order func(a, b K) int) []K { return Keys(t.Keyed, order) }
 	t.Len = func() int {
 		g.read(&s.keys)
 		return len(s.rows)

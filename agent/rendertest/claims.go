@@ -7,9 +7,8 @@ import (
 	"testing"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/membership"
-	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -17,11 +16,11 @@ import (
 
 // NewWithClaims is like New, but the node can publish claims, and so places addresses from pools as a real agent does.
 // Such a node adds an address only once it has the address's other objects. Call Converge to get that far.
-func NewWithClaims(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
+func NewWithClaims(tb testing.TB, newConcerns func(*concern.Env) []*concern.Concern) *Node {
 	tb.Helper()
 	var n *Node
-	n = New(tb, func(env *tables.Env) []tables.Concern {
-		state.Of(env).Claim = func(claims []boundary.Claim) { n.published = append(n.published, claims...) }
+	n = New(tb, func(env *concern.Env) []*concern.Concern {
+		env.Claim = func(claims []boundary.Claim) { n.published = append(n.published, claims...) }
 		return newConcerns(env)
 	})
 	return n
@@ -38,12 +37,10 @@ func (n *Node) Converge(tb testing.TB) string {
 		n.Text()
 		hasWritten := n.acknowledge()
 		for _, c := range n.concerns {
-			if a, ok := c.(interface{ Advance() }); ok {
-				a.Advance()
-			}
+			c.Advance()
 		}
 		hasPublished := n.reportClaims()
-		if hasWritten || hasPublished || len(n.dirty) > 0 || state.Of(n.Env).Graph.Due() {
+		if hasWritten || hasPublished || len(n.dirty) > 0 || n.Env.Graph.Due() {
 			continue
 		}
 		var b strings.Builder
@@ -84,7 +81,7 @@ func (n *Node) reportClaims() bool {
 	if len(n.published) == 0 {
 		return false
 	}
-	members := n.Tables.Members()
+	members := n.Membership
 	var claims membership.Claims
 	claims.Merge(members.Claims, n.Clock.Now())
 	claims.Own(n.published, n.Clock.Now())

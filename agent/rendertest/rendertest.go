@@ -25,10 +25,11 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
 	"towtank/agent/state"
-	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/modes"
 )
@@ -41,8 +42,8 @@ var objects string
 // Node is the agent's state for the test node n1: the API objects from node.yaml, and the ports and links of two
 // running Pods.
 type Node struct {
-	*tables.Env
-	concerns []tables.Concern
+	*concern.Env
+	concerns []*concern.Concern
 	dirty    map[string]bool
 	// published has the claims that the node has published since Converge last reported them back.
 	published []boundary.Claim
@@ -53,7 +54,7 @@ type Node struct {
 //
 // The node cannot publish claims, so it places addresses from pools as it does among agents before version 0.6. See
 // NewWithClaims for the normal placement.
-func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
+func New(tb testing.TB, newConcerns func(*concern.Env) []*concern.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
 		NodeName: "n1", ProxyAll: true, TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
@@ -63,17 +64,17 @@ func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 	}
 	cfg.Defaults()
 	n := &Node{dirty: map[string]bool{}}
-	n.Env = &tables.Env{
-		Tables: tables.New(cfg), Store: datapath.NewStore(), Log: klog.Background(),
+	n.Env = &concern.Env{
+		State: state.New(cfg), Store: datapath.NewStore(), Log: klog.Background(),
 		Clock: frozenClock{}, Cluster: fakeCluster{tb: tb}, Members: fakeMembers{},
 		Dirty: func(unit string) { n.dirty[unit] = true }, IsClean: func(unit string) bool { return !n.dirty[unit] },
 		Wake: func() {}, Retry: func(string) {}, Restored: func() bool { return true },
 	}
-	n.Features.Datapath = modes.UserspaceDatapath
+	n.SetFeatures(datapath.Features{Datapath: modes.UserspaceDatapath})
 	n.concerns = newConcerns(n.Env)
 	for i, pod := range []string{"client", "server"} {
 		a := boundary.Attachment{ContainerID: pod, Ifname: "eth0"}
-		n.PutSandbox(&tables.Sandbox{
+		n.Sandboxes.Set(unit.Sandbox.Of(a), &state.Sandbox{
 			Attachment: a, PodNamespace: "default", PodName: pod, Netns: "/run/netns/" + pod, HostIf: pod,
 			MAC: pipeline.PodMAC(pod, "eth0").String(), Age: int64(i + 1),
 			IPs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, 1, byte(2 + i)}), 24)},
@@ -88,7 +89,7 @@ func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 	for _, kind := range []string{
 		boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod, boundary.KindNamespace,
 		boundary.KindEgress,
-		boundary.KindExternalIPPool, tables.FactPorts, tables.FactLinks, tables.FactAddresses,
+		boundary.KindExternalIPPool, state.Ports, state.Links, state.Addresses,
 	} {
 		n.Handle(boundary.SyncedEvent{Kind: kind})
 	}
@@ -135,13 +136,8 @@ func (n *Node) Apply(tb testing.TB, text string) {
 // Text renders the dirty units until none is left, and returns their names, objects and Events as text, sorted by unit.
 func (n *Node) Text() string {
 	units := map[string]string{}
-	g := state.Of(n.Env).Graph
+	g := n.Env.Graph
 	for g.Settle(); len(n.dirty) > 0; g.Settle() {
-		for _, c := range n.concerns {
-			if p, ok := c.(interface{ Prepare() }); ok {
-				p.Prepare()
-			}
-		}
 		due := slices.Sorted(maps.Keys(n.dirty))
 		clear(n.dirty)
 		for _, unit := range due {
@@ -162,10 +158,7 @@ func (n *Node) Text() string {
 	return b.String()
 }
 
-func (n *Node) text(c tables.Concern, unit string) string {
-	if p, ok := c.(interface{ Provide(string) }); ok {
-		p.Provide(unit)
-	}
+func (n *Node) text(c *concern.Concern, unit string) string {
 	r := c.Render(unit)
 	n.Store.Set(unit, r.Precedence, r.Objects)
 	var b strings.Builder

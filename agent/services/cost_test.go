@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/tables"
+	"towtank/agent/concern"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )
@@ -22,8 +22,8 @@ type testConcern struct {
 
 func newTestConcern() testConcern {
 	dirty := map[string]bool{}
-	r := testConcern{New(&tables.Env{
-		Tables: testTables(), Store: datapath.NewStore(), Dirty: func(u string) { dirty[u] = true },
+	r := testConcern{New(&concern.Env{
+		State: testTables(), Store: datapath.NewStore(), Dirty: func(u string) { dirty[u] = true },
 	}), dirty}
 	r.process(nil)
 	return r
@@ -32,7 +32,7 @@ func newTestConcern() testConcern {
 // process handles ev and returns the number of units that it made dirty.
 func (r testConcern) process(ev any) int {
 	r.Handle(ev, r.env.Apply(ev))
-	r.Prepare()
+	r.env.Graph.Settle()
 	marked := len(r.dirty)
 	for u := range r.dirty {
 		delete(r.dirty, u)
@@ -93,7 +93,7 @@ func TestAddressEventAffectsOnlyItsServices(t *testing.T) {
 
 // Checking whether a node's port is reserved does not iterate over all Nodes.
 func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
-	env := &tables.Env{Tables: testTables(), Dirty: func(string) {}}
+	env := &concern.Env{State: testTables(), Dirty: func(string) {}}
 	s := New(env)
 	put := func(name, ip string, kubelet int32) {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}

@@ -7,7 +7,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
-	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -74,7 +73,7 @@ func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 		if !peer.IsValid() {
 			continue
 		}
-		if !serves[node] && state.IsDown(r.View, node) {
+		if !serves[node] && r.View.IsDown(node) {
 			continue
 		}
 		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)

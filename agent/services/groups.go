@@ -8,7 +8,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/policies/rule"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -27,7 +26,7 @@ const (
 )
 
 // roleOf returns the role of the OpenFlow group g, such as "pods local=false strict=true". A role is the name that
-// distinguishes a group from the other groups of its Service port, and under which tables.Groups allocates its ID.
+// distinguishes a group from the other groups of its Service port, and under which state.Groups allocates its ID.
 func roleOf(g pipeline.PodGroup) string {
 	return fmt.Sprintf("pods local=%t strict=%t", g.Local, g.Strict)
 }
@@ -45,7 +44,7 @@ func (s *Services) allocate(key unit.Port) {
 		return
 	}
 	if s.renderer.endpointCache[key] == nil {
-		s.renderer.endpointCache[key] = &pipeline.Endpoints{Shared: state.Of(s.env).Flows}
+		s.renderer.endpointCache[key] = &pipeline.Endpoints{Shared: s.env.Flows}
 	}
 	roles := []string{roleCluster}
 	if internal, external := onlyLocal(svc); internal || external {
@@ -92,7 +91,7 @@ func (s *Services) realised(key unit.Port) {
 
 // restoreGroups reserves each OpenFlow group ID that a Service flow in a dump of the node uses. The ID is kept for the
 // Service port that owns the flow.
-func restoreGroups(g *tables.Groups, dump []datapath.Object) {
+func restoreGroups(g *state.Groups, dump []datapath.Object) {
 	var ids []uint32
 	for _, o := range dump {
 		f, ok := o.(*openflow.Flow)

@@ -12,7 +12,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -22,7 +21,7 @@ import (
 // attract traffic before it can serve it. So it starts to listen on that port only once the flows and rules for all
 // ports of the Service are installed, or installing them has failed for some port.
 type healthChecks struct {
-	env       *tables.Env
+	env       *concern.Env
 	listeners reads.Mutable[string, listener]
 	outages   *reads.Value[outages]
 }
@@ -43,8 +42,8 @@ type listener struct {
 	outages   int // outages.count when this state was derived
 }
 
-func newHealthChecks(env *tables.Env) *healthChecks {
-	s := state.Of(env)
+func newHealthChecks(env *concern.Env) *healthChecks {
+	s := env.State
 	h := &healthChecks{env, reads.NewTable[string, listener](s.Graph), reads.NewValue(s.Graph, &outages{})}
 	reads.Each(reads.Project(s.View.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) { return true, hasHealthPort(env.Cfg, svc) }),
@@ -66,7 +65,7 @@ func (h *healthChecks) event(ev any, _ runtime.Object) {
 }
 
 func (h *healthChecks) derive(key string) {
-	s := state.Of(h.env)
+	s := h.env.State
 	svc := s.View.Services.Get(key)
 	if !hasHealthPort(h.env.Cfg, svc) {
 		h.listeners.Delete(key)

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -23,16 +23,17 @@ type Port struct {
 
 // At returns the Service port that an address and port lead to on this node: a ClusterIP, an external
 // or load-balancer address, or a node address with a NodePort.
-func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool) {
-	v := t.View()
+func At(t *state.State, dst netip.AddrPort, proto corev1.Protocol) (Port, bool) {
+	v := t.View
 	// The query builds its own index in a temporary graph, so that nothing keeps updating it afterwards.
-	r := &renderer{View: v, claims: newClaimIndex(t.Cfg, reads.Over(&reads.Graph{}, t.Services, reads.Identical).Table),
+	services := reads.Over(&reads.Graph{}, t.Services.All(), reads.Identical)
+	r := &renderer{View: v, claims: newClaimIndex(t.Cfg, services.Table),
 		pipeline: func() *pipeline.Node { return pipeline.Of(t) },
 		standIn:  func(ip netip.Addr) netip.Addr { return nthStandIn(ip.Is6(), hashOf(ip)) }}
 	v6 := dst.Addr().Is6()
 	toNode := slices.Contains(v.NodePortAddresses(), dst.Addr())
 	for _, key := range reads.Keys(v.Services.Keyed, strings.Compare) {
-		svc := t.Services[key]
+		svc := t.Services.Peek(key)
 		if !isServed(t.Cfg, svc, v6) {
 			continue
 		}
@@ -97,12 +98,12 @@ type Choice struct {
 // given client. Among the marked endpoints, a hash of the connection decides. If singlePort is true, only the endpoints
 // of the port named in port.Name are listed. The client may be inside or outside the cluster, and the zero address
 // stands for a Pod.
-func Choices(t *tables.Tables, port Port, singlePort bool, client netip.Addr) []Choice {
-	svc := t.Services[port.Service]
+func Choices(t *state.State, port Port, singlePort bool, client netip.Addr) []Choice {
+	svc := t.Services.Peek(port.Service)
 	if svc == nil {
 		return nil
 	}
-	v := t.View()
+	v := t.View
 	inside, outside := onlyLocal(svc)
 	local := inside
 	if client.IsValid() && !t.Cfg.IsPodAddress(client) && v.NodeOfPods(client) == "" && v.NodeOfPooled(client) == "" &&
@@ -148,8 +149,8 @@ func Choices(t *tables.Tables, port Port, singlePort bool, client netip.Addr) []
 // Affinity returns the session affinity timeout, in seconds, of the Service with the given namespace/name key. It
 // returns 0 if the Service has no affinity or does not exist. The result is capped at 65535, which is the switch's
 // limit.
-func Affinity(t *tables.Tables, key string) int32 {
-	if svc := t.Services[key]; svc != nil {
+func Affinity(t *state.State, key string) int32 {
+	if svc := t.Services.Peek(key); svc != nil {
 		return int32(affinity(svc))
 	}
 	return 0

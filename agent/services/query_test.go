@@ -11,17 +11,17 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
-func testTables() *tables.Tables {
+func testTables() *state.State {
 	cfg := &config.Config{
 		NodeName: "n1", ProxyAll: true, ProxyLoadBalancerIPs: true, SkipServices: []string{"default/skipped"},
 		PodCIDRs:    []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24"), netip.MustParsePrefix("fd00:10:1::/64")},
 		TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
 	}
 	cfg.Defaults()
-	t := tables.New(cfg)
+	t := state.New(cfg)
 	put := func(o *corev1.Service) {
 		t.Apply(boundary.ObjectEvent{Kind: boundary.KindService, Key: o.Namespace + "/" + o.Name, Object: o})
 	}
@@ -92,7 +92,7 @@ func TestAt(t *testing.T) {
 // A client gets the ready endpoints that the traffic policy allows. Choices gives a reason for each other endpoint.
 func TestChoices(t *testing.T) {
 	tb := testTables()
-	svc := tb.Services["default/web"].DeepCopy()
+	svc := tb.Services.Peek("default/web").DeepCopy()
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	tb.Apply(boundary.ObjectEvent{Kind: boundary.KindService, Key: "default/web", Object: svc})
 	yes := true

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"towtank/agent/reads"
-	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -29,7 +28,7 @@ func (s *Services) markServed() {
 		if !slices.ContainsFunc(s.renderer.claims.byExternalIP.Get(ip), func(key string) bool {
 			return slices.ContainsFunc(portsOf(s.view.Cfg, key, s.view.Services.Get(key)), behind)
 		}) {
-			state.Of(s.env).Served.Set(ip, true)
+			s.env.Served.Set(ip, true)
 		}
 	}
 }

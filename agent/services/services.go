@@ -16,7 +16,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -24,8 +23,8 @@ import (
 // Services is the part of the agent that renders the flows, host rules and health check listeners of Kubernetes
 // Services.
 type Services struct {
-	*base
-	env        *tables.Env
+	*concern.Concern
+	env        *concern.Env
 	view       *state.View
 	renderer   *renderer
 	virtualIPs *virtualIPs
@@ -37,14 +36,13 @@ type Services struct {
 	urgent bool
 }
 
-type base = concern.Concern
 
 var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, state.Ports, state.Links,
 	state.Addresses, state.OwnPorts}
 
 // New creates the part of the agent that implements Services, and registers it with the agent's environment env.
-func New(env *tables.Env) *Services {
-	g, v := state.Of(env).Graph, state.Of(env).View
+func New(env *concern.Env) *Services {
+	g, v := env.Graph, env.View
 	claims := newClaimIndex(v.Cfg, v.Services)
 	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.byExternalIP)}
 	s.virtualIPs.limit = cmp.Or(v.Cfg.Thresholds.StandIns, maxVirtualIPs)
@@ -52,18 +50,18 @@ func New(env *tables.Env) *Services {
 	s.health = newHealthChecks(env)
 	r := &renderer{
 		View: v, claims: claims, standIn: s.virtualIPs.standIns.Get, group: env.Groups.Of, onNode: concern.OnNode(env),
-		listeners: s.health.listeners.Table, refusals: state.Of(env).Refusals.Table,
+		listeners: s.health.listeners.Table, refusals: env.Refusals.Table,
 		installed:     func(key datapath.Key) datapath.Object { return env.Store.Known(key) },
 		endpointCache: map[unit.Port]*pipeline.Endpoints{},
 		pipeline: reads.Derive(g, func() *pipeline.Node {
-			n := pipeline.Of(env.Tables)
+			n := pipeline.Of(env.State)
 			n.GW, n.TUN = 0, 0 // no flow of a Service port names these ports
 			return n
 		}),
 		withPorts: concern.Pipeline(env),
 	}
 	s.renderer = r
-	state.Of(env).Frontends = s
+	env.Frontends = s
 	allocates := func() bool { return v.Cfg.ProxyAll && v.Synced(state.Restored, boundary.KindService) }
 	g.Rule(func() {
 		if allocates() {
@@ -80,14 +78,14 @@ func New(env *tables.Env) *Services {
 	v.Direct.OnKey(func(string) { s.urgent = true }) // The node's flows for it change at once.
 	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.byExternalIP.Holds(ip) })
 
-	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
+	s.Concern = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
 	ports := reads.Index(v.Services, strings.Compare,
 		func(key string, svc *corev1.Service, add func(unit.Port, string)) {
 			for _, port := range portsOf(v.Cfg, key, svc) {
 				add(port, key)
 			}
 		})
-	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
+	s.Bind(unit.ServicePort, concern.Units[unit.Port]{
 		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.renderPort, Realised: s.realised,
 		Urgent: func() bool {
 			urgent := s.urgent
@@ -99,17 +97,17 @@ func New(env *tables.Env) *Services {
 		func(_ string, svc *corev1.Service) (bool, bool) {
 			return true, hasClusterIP(svc) && state.IsSkipped(v.Cfg, svc)
 		})
-	concern.Bind(s.base, unit.ServiceSkip,
+	s.Bind(unit.ServiceSkip,
 		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.renderSkipped})
-	concern.Bind(s.base, unit.ServiceHealth,
+	s.Bind(unit.ServiceHealth,
 		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.renderListener})
 	relayed := reads.NewTable[netip.Addr, bool](g)
 	reads.Each(claims.byExternalIP, netip.Addr.Compare, func(ip netip.Addr) {
 		relayed.Put(ip, true, slices.ContainsFunc(claims.byExternalIP.Get(ip), v.Direct.Has))
 	})
-	concern.Bind(s.base, unit.ServiceRelay,
+	s.Bind(unit.ServiceRelay,
 		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.renderRelay})
-	concern.Bind(s.base, unit.ServiceRest,
+	s.Bind(unit.ServiceRest,
 		concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.renderRest})
 	return s
 }

@@ -27,7 +27,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/sim/kube"
 	"towtank/sim/kube/clients"
@@ -123,7 +123,7 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	cfg := config.Config{
 		NodeName: "n1", TransportV4: netip.MustParsePrefix("172.18.0.11/16"), PodCIDRs: node.PodCIDRs,
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		Traffic:      config.Encap, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyOff,
+		TrafficMode:      config.Encap, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyOff,
 	}
 	journal := shell.NewJournal(func(unit string) []string { return loop.About(unit) })
 	loop, err = agent.New(&cfg, agent.Seams{
@@ -141,9 +141,9 @@ func TestAgentOnFakeClientset(t *testing.T) {
 			datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: 1, Up: true},
 			datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true},
 			boundary.MembersEvent{Alive: []string{"n1"}, Joined: true},
-			boundary.SyncedEvent{Kind: tables.FactPorts},
-			boundary.SyncedEvent{Kind: tables.FactLinks},
-			boundary.SyncedEvent{Kind: tables.FactAddresses},
+			boundary.SyncedEvent{Kind: state.Ports},
+			boundary.SyncedEvent{Kind: state.Links},
+			boundary.SyncedEvent{Kind: state.Addresses},
 		} {
 			loop.Handle(ev)
 		}

@@ -14,7 +14,6 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
 	"towtank/agent/policies/rule"
-	"towtank/agent/state"
 	"towtank/datapath/openflow"
 )
 
@@ -110,7 +109,7 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 // if state.Judge.IsPrematureDenial is true for the packet.
 func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
-	judge := state.Of(env).Judge
+	judge := env.Judge
 	if judge == nil {
 		return // policies are off; an earlier agent with another setting left these flows
 	}
@@ -118,7 +117,7 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 		return
 	}
 	if d.counts == nil {
-		d.counts = newDropCounts(state.Of(env))
+		d.counts = newDropCounts(env.State)
 	}
 	drop := cmp.Or(d.recent[key], d.older[key], &Drop{
 		Direction: key.Direction.String(), From: key.From, To: key.To, Protocol: rule.ProtocolName(key.Proto),

@@ -11,9 +11,9 @@ import (
 	"towtank/agent"
 	"towtank/agent/addresses/addresshealth"
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/serviceip"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/datapath"
 )
 
@@ -61,7 +61,7 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	without := 0
 	isEgressIP := map[netip.Addr]bool{}
-	for _, eg := range env.Egresses {
+	for _, eg := range env.Egresses.All() {
 		if serviceip.IsService(eg) {
 			continue
 		}
@@ -81,35 +81,35 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 func samplePools(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	// The alerts take the maximum of all agents, so one outdated cache would keep them firing.
-	if !state.IsStale(state.Of(env).View) {
+	if !env.View.IsStale() {
 		samplePoolAddresses(s, env)
 	}
-	for name, pool := range env.Pools {
+	for name, pool := range env.Pools.All() {
 		if usage := pool.Status.Usage; usage.Total > 0 { // otherwise the controller has not counted them
 			s.gauge("pool_free_addresses", "Number of addresses that an ExternalIPPool can still allocate.",
 				max(usage.Total-usage.Used, 0), "pool", name)
 		}
 	}
-	for dependency, n := range state.Of(env).LostDependencies() {
+	for dependency, n := range env.LostDependencies() {
 		s.gauge("lost_dependencies", "Number of things that this node needs for pool addresses and has lost, by kind.",
 			n, "dependency", dependency)
 	}
 }
 
 // samplePoolAddresses adds the gauge pool_addresses to the scrape s.
-func samplePoolAddresses(s *sample, env *tables.Env) {
+func samplePoolAddresses(s *sample, env *concern.Env) {
 	type series struct {
 		kind   string
 		state  addresshealth.State
 		reason string
 	}
 	counts := map[series]int{{kind: boundary.KindEgress}: 0, {kind: boundary.KindService}: 0}
-	for _, eg := range env.Egresses {
+	for _, eg := range env.Egresses.All() {
 		health := addresshealth.Of(eg)
 		kind := boundary.KindEgress
 		if serviceip.IsService(eg) {
 			kind = boundary.KindService
-			health, _ = addresshealth.WithEndpoints(env.Services[eg.Name], hasReadyEndpoint(env, eg.Name))
+			health, _ = addresshealth.WithEndpoints(env.Services.Peek(eg.Name), hasReadyEndpoint(env, eg.Name))
 		}
 		key := series{kind, health.State, health.Reason}
 		for _, a := range eg.Spec.Addresses() {
@@ -126,8 +126,8 @@ func samplePoolAddresses(s *sample, env *tables.Env) {
 }
 
 // hasReadyEndpoint reports whether the Service with the given namespace/name has a ready endpoint.
-func hasReadyEndpoint(env *tables.Env, service string) bool {
-	for _, slice := range env.Slices[service] {
+func hasReadyEndpoint(env *concern.Env, service string) bool {
+	for _, slice := range env.View.Slices.Get(service) {
 		for i := range slice.Endpoints {
 			if ptr.Deref(slice.Endpoints[i].Conditions.Ready, true) {
 				return true

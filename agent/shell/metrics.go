@@ -232,8 +232,8 @@ func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 // NetworkPolicies and Egresses.
 func sampleTables(s *sample, loop *agent.Loop) {
 	env := loop.Env()
-	s.gauge("pods", "Number of Pod sandboxes that are attached to this node's network.", len(env.Sandboxes))
-	s.gauge("services", "Number of Services in the agent's cache.", len(env.Services))
+	s.gauge("pods", "Number of Pod sandboxes that are attached to this node's network.", env.Sandboxes.Len())
+	s.gauge("services", "Number of Services in the agent's cache.", env.Services.Len())
 	ports := map[string]int{"IPv4": 0, "IPv6": 0}
 	for _, u := range env.Store.Units() {
 		if unit.KindOf(u) == unit.ServicePort.Kind {
@@ -246,27 +246,25 @@ func sampleTables(s *sample, loop *agent.Loop) {
 			n, "ip_family", family, "family", family)
 	}
 	endpoints := map[string]int{"IPv4": 0, "IPv6": 0}
-	for _, slices := range env.Slices {
-		for _, sl := range slices {
-			endpoints[familyOf(sl.AddressType == discoveryv1.AddressTypeIPv6)] += len(sl.Endpoints)
-		}
+	for _, sl := range env.Slices.All() {
+		endpoints[familyOf(sl.AddressType == discoveryv1.AddressTypeIPv6)] += len(sl.Endpoints)
 	}
 	for family, n := range endpoints {
 		s.gauge("service_endpoints", "Number of endpoints in the cached EndpointSlices, by IP family.",
 			n, "ip_family", family, "family", family)
 	}
-	ignored := len(env.NetworkPolicies)
+	ignored := env.NetworkPolicies.Len()
 	if env.Cfg.NetworkPolicy == config.PolicyEnforce {
 		ignored = 0
 	}
 	s.gauge("network_policies_not_enforced", "Number of NetworkPolicies that exist but are not enforced.", ignored)
 	balancers := 0
-	for _, eg := range env.Egresses {
+	for _, eg := range env.Egresses.All() {
 		if serviceip.IsService(eg) {
 			balancers++
 		}
 	}
-	s.gauge("egresses", "Number of Egresses in the agent's cache.", len(env.Egresses)-balancers)
+	s.gauge("egresses", "Number of Egresses in the agent's cache.", env.Egresses.Len()-balancers)
 	s.gauge("service_external_ips", "Number of Services that use an ExternalIPPool.", balancers)
 	s.gauge("egress_ips", "Number of Egress IPs and load-balancer IPs that this node holds.", len(env.Marks.All()))
 }

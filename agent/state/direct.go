@@ -37,5 +37,5 @@ func (v *View) AnyDirect() bool { return v.anyDirect() }
 
 // IsSkipped reports whether the agent should not proxy the Service svc.
 func IsSkipped(cfg *config.Config, svc *corev1.Service) bool {
-	return serviceproxy.Decide(cfg, svc).Proxy != serviceproxy.Agent
+	return serviceproxy.Decide(&cfg.Settings, svc).Proxy != serviceproxy.Agent
 }

@@ -5,7 +5,7 @@ package state
 //
 // With leaveOnStop, a node also leaves the gossip whenever its agent restarts, so its Node must confirm the outage.
 // Without gossip, a node is down only if it was taken out of use and its kubelet has stopped reporting.
-func IsDown(v *View, node string) bool {
+func (v *View) IsDown(node string) bool {
 	hasGossip := v.Cfg.GossipPort != 0
 	if hasGossip && !v.isMissing(node) {
 		return false
@@ -24,8 +24,8 @@ func IsDown(v *View, node string) bool {
 // isMissing reports whether this agent takes part in the gossip, but gets neither gossip nor ping replies from the
 // named node.
 func (v *View) isMissing(node string) bool {
-	if v.IsAlive(node) || MemberOf(v, node).Unattended {
+	if v.IsAlive(node) || v.Member(node).Unattended {
 		return false
 	}
-	return v.Synced(Gossip) && v.IsAlive(v.Cfg.NodeName) && !GossipOf(v).Isolated
+	return v.Synced(Gossip) && v.IsAlive(v.Cfg.NodeName) && !v.Gossip().Isolated
 }

@@ -10,7 +10,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/datapath"
 )
 
 // The watch and live reads race. Each case lists the events that the agent receives for one Pod, and the version that
@@ -45,7 +44,7 @@ func TestLiveReadsAndWatches(t *testing.T) {
 		"deletion after the watch came": {[]any{read(5), watched(5), deleted(0)}, absent},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := New(&config.Config{NodeName: "n1"}, &datapath.Features{})
+			s := New(&config.Config{NodeName: "n1"})
 			for _, e := range c.events {
 				s.Apply(e)
 			}

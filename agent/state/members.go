@@ -44,19 +44,24 @@ func (v *View) Members() Members { return v.members.Get() }
 // IsAlive reports whether node is a live gossip member.
 func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
 
-// MemberOf returns the state of the named node according to the gossip between agents, such as whether it is alive and
+// Member returns the state of the named node according to the gossip between agents, such as whether it is alive and
 // ready.
-func MemberOf(v *View, node string) Member {
+func (v *View) Member(node string) Member {
 	m := v.unusualMembers.Get(node)
 	m.Alive = v.IsAlive(node)
 	return m
 }
 
-// GossipOf returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// Gossip returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
 // whether an older release is running.
-func GossipOf(v *View) GossipState { return v.gossip.Get() }
+func (v *View) Gossip() GossipState { return v.gossip.Get() }
 
 func (s *State) applyMembers(e boundary.MembersEvent) {
+	hadJoined := s.Membership.Joined
+	s.Membership = e
+	s.Membership.Joined = e.Joined || hadJoined
+	s.Membership.Missed = false
+
 	s.applyAlive(e.Alive)
 	reads.Replace(s.unusualMembers, unusualMembers(e))
 

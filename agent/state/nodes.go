@@ -85,7 +85,7 @@ func traitsOf(n *corev1.Node) *Traits {
 func GossipAddress(n *corev1.Node) (netip.Addr, bool) { return gossipAddress(NodeOf(n), n.Labels) }
 
 // GossipAddresses returns a table with the GossipAddress of each Node that has one.
-func GossipAddresses(s *State) *reads.Table[string, netip.Addr] {
+func (s *State) GossipAddresses() *reads.Table[string, netip.Addr] {
 	return reads.Project(s.Nodes.Table, func(name string, n *corev1.Node) (netip.Addr, bool) {
 		return gossipAddress(s.View.Nodes.Peek(name), n.Labels)
 	})
@@ -114,7 +114,7 @@ func announcesRemoval(t corev1.Taint) bool {
 // address.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
-	return t.Cordoned || (t.Doomed && !GossipOf(v).WithoutClaims) || (t.ShuttingDown && !GossipOf(v).WithoutGrades)
+	return t.Cordoned || (t.Doomed && !v.Gossip().WithoutClaims) || (t.ShuttingDown && !v.Gossip().WithoutGrades)
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.

@@ -89,7 +89,7 @@ func (v *View) Balancing(service string, nodes []string) []string {
 
 // EndpointNodes returns the sorted nodes that have an endpoint of the named Service, if its externalTrafficPolicy is
 // Local. With any other policy, isLocal is false.
-func EndpointNodes(v *View, service string) (nodes []string, isLocal bool) {
+func (v *View) EndpointNodes(service string) (nodes []string, isLocal bool) {
 	if !v.onlyLocal.Has(service) {
 		return nil, false
 	}

@@ -19,16 +19,23 @@ import (
 	"towtank/agent/reads"
 	"towtank/agent/unit"
 	"towtank/datapath"
+	"towtank/datapath/cards"
 	"towtank/datapath/openflow"
 )
 
 // State has the agent's writable tables. They store API objects, observations of the node, and the data that one part
 // of the agent (a concern) passes to another. The tables of View are derived from them.
 type State struct {
+	Cfg   *config.Config
 	Graph *reads.Graph
 	View  *View
-	// Live is set once a concern reads the state. From then on only the agent writes the tables.
-	Live bool
+
+	// Groups and Marks are the identifiers that the agent has allocated.
+	Groups *Groups
+	Marks  *Marks
+
+	// Membership is the last MembersEvent, without its one-time news. Joined stays set once an event has had it.
+	Membership boundary.MembersEvent
 
 	Services        reads.Mutable[string, *corev1.Service]
 	Slices          reads.Mutable[string, *discoveryv1.EndpointSlice]
@@ -143,11 +150,11 @@ type Answer struct {
 // ReadEvent carries an object that was fetched directly from the API server, instead of through a watch.
 type ReadEvent struct{ Object runtime.Object }
 
-// New returns an empty State. The State uses the variable that features points to as its storage for the detected
-// features of Open vSwitch.
-func New(cfg *config.Config, features *datapath.Features) *State {
+// New returns an empty State.
+func New(cfg *config.Config) *State {
 	g := &reads.Graph{}
 	s := &State{
+		Cfg: cfg, Groups: NewGroups(), Marks: NewMarks(config.MaxMarks - cards.Max),
 		Graph: g, Services: reads.Over(g, map[string]*corev1.Service{}, sameService),
 		Slices: newObjectTable[discoveryv1.EndpointSlice](g),
 		Nodes:  newObjectTable[corev1.Node](g), Pods: newObjectTable[corev1.Pod](g),
@@ -176,12 +183,14 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		OFPorts: reads.Project(s.Ports.Table,
 			func(_ string, p datapath.PortEvent) (uint32, bool) { return p.OFPort, true }),
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
-		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
-		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
+		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table,
+		features: reads.NewValue(g, &datapath.Features{}),
+		members:  reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
 		StrictPods: s.StrictPods.Table, unusualMembers: s.unusualMembers.Table,
 		gossip: reads.NewValue(g, &GossipState{}),
 		stale:  reads.NewValue(g, new(bool)),
 	}
+	s.Groups.unitBits = cfg.Thresholds.GroupIDBits
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)
 	s.indexSlices()
@@ -326,14 +335,5 @@ func (s *State) SetRestored() { s.reached.Set(Restored, true) }
 // flush. The parameter k is the key of the datapath object that stands for the action.
 func EffectName(k datapath.Key) string { return string(k.Kind) + "/" + k.Name }
 
-// Handle lets a public type carry a State without exposing it. The type embeds a Handle, and the agent's internal
-// packages retrieve the State with Of.
-type Handle struct{ s *State }
-
-// NewHandle returns a Handle that carries the State s.
-func NewHandle(s *State) Handle { return Handle{s} }
-
-func (h Handle) state() *State { return h.s }
-
-// Of returns the State of a value that embeds a Handle.
-func Of(holder interface{ state() *State }) *State { return holder.state() }
+// ThisNode returns the agent's own Node object, or nil if it is not known.
+func (s *State) ThisNode() *corev1.Node { return s.Nodes.Peek(s.Cfg.NodeName) }

@@ -108,7 +108,7 @@ type View struct {
 }
 
 // IsStale reports whether the watches have lost the API server, so that the API objects may be out of date.
-func IsStale(v *View) bool { return v.stale.Get() }
+func (v *View) IsStale() bool { return v.stale.Get() }
 
 // Features returns the detected features of Open vSwitch.
 func (v *View) Features() datapath.Features { return v.features.Get() }

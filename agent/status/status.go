@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/reads"
-	"towtank/agent/tables"
 )
 
 // Object is a type constraint for pointers to Kubernetes API objects.
@@ -38,7 +38,7 @@ type Statuses[T Object] struct {
 // Writer keeps the status of the Kubernetes objects of one kind up to date.
 type Writer[T Object] struct {
 	Statuses[T]
-	env    *tables.Env
+	env    *concern.Env
 	rules  *reads.Rules[string]
 	writes map[string]*writeState[T]
 }
@@ -58,7 +58,7 @@ const maxConflicts = 5
 
 // NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. The caller does not
 // have to start the Writer.
-func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
+func NewWriter[T Object](env *concern.Env, s Statuses[T]) *Writer[T] {
 	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*writeState[T]{}}
 	w.rules = reads.Each(s.Objects, strings.Compare, w.reconcile)
 	return w

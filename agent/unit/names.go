@@ -115,3 +115,6 @@ func CookieOf(name string) uint64 {
 		return Cookie(kind.Cookie, name)
 	}
 }
+
+// HostUnit is the name of the unit with the node's basic setup, such as the gateway port and the static flows.
+const HostUnit = "host/" + Only

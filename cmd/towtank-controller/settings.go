@@ -15,7 +15,7 @@ const defaultSettings = "/etc/towtank/settings.yaml"
 
 // readSettings reads the agents' settings file at path. An empty path stands for defaultSettings, which need not exist.
 // Invalid settings are ignored, so that a mistake in them does not stop the allocation of addresses.
-func readSettings(path string) (*settings.Settings, error) {
+func readSettings(path string) (*settings.File, error) {
 	data, err := os.ReadFile(cmp.Or(path, defaultSettings))
 	if err != nil && (path != "" || !errors.Is(err, fs.ErrNotExist)) {
 		return nil, fmt.Errorf("settings: %w", err)

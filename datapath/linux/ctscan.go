@@ -16,7 +16,7 @@ import (
 
 // ScanConntrack is a ctscan.Scanner for the kernel's conntrack table. It reads all zones and IP families in one pass,
 // on a separate thread. With the kernel datapath, the table includes the zones of Open vSwitch.
-func (h privateHost) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
+func (h *Host) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	h.runInBackground(func() error {
 		if err := scanConntrack(r, &ctscan.Sender{Post: h.cfg.Post, Visit: visit, Closed: h.quit}); err != nil {
 			return fmt.Errorf("read conntrack: %w", err)

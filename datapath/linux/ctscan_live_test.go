@@ -10,14 +10,13 @@ import (
 	"testing"
 
 	"towtank/datapath/ctscan"
-	"towtank/lib/private"
 )
 
 // scan returns the zone, the server and the exits of each entry that the request selects, sorted.
 func (n *node) scan(r ctscan.Request) (found []string) {
 	n.t.Helper()
 	done := false
-	private.Of(n.Host).ScanConntrack(r, func(b ctscan.Batch) {
+	n.Host.ScanConntrack(r, func(b ctscan.Batch) {
 		for _, e := range b.Entries {
 			found = append(found, fmt.Sprint(e.Zone, " ", e.OrigDst.Addr(), " ", b.Exits[e]))
 		}

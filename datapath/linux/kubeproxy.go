@@ -21,7 +21,7 @@ import (
 
 // KubeProxy returns the agent's access to what kube-proxy has left on the node. It works on separate threads, because
 // kube-proxy may have left a hundred thousand rules, and the agent's other writes should not wait for them.
-func (h privateHost) KubeProxy() kubeproxy.Host { return kubeProxyHost{h.Host} }
+func (h *Host) KubeProxy() kubeproxy.Host { return kubeProxyHost{h} }
 
 type kubeProxyHost struct{ host *Host }
 

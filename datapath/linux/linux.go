@@ -33,7 +33,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/lib/private"
 )
 
 // Config selects the network namespace that a Host manages, and the callbacks that receive its events.
@@ -106,14 +105,9 @@ type Host struct {
 
 	keepsAddressProto bool // the kernel was seen to store IFA_PROTO for addresses; worker only
 
-	//lint:ignore U1000 private.Of uses it
-	hostPart
 }
 
-type hostPart = private.Part[privateHost]
 
-// privateHost has the methods of a Host that are not for users. Other packages reach them with private.Of.
-type privateHost struct{ *Host }
 
 // Open returns a Host for the network namespace cfg.Netns. It starts the worker goroutine that changes the kernel's
 // state, and subscribes to the kernel's notifications about links, addresses, routes and netfilter rules.
@@ -129,7 +123,6 @@ func Open(cfg Config) (*Host, error) {
 	}
 	h := &Host{cfg: cfg, ns: ns, state: st, health: map[uint16]*healthServer{}, reportedForeign: map[string]bool{},
 		quit: make(chan struct{}), workerDone: make(chan struct{})}
-	private.Of(h).Host = h
 	h.wake = sync.NewCond(&h.mu)
 	h.wireGuard.h = h
 	entered := make(chan error)

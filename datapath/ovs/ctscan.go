@@ -19,7 +19,7 @@ const zoneTimeout = 2 * time.Minute
 
 // ScanConntrack is a ctscan.Scanner for the zones of the switch. ovs-vswitchd prints each zone as a whole in its main
 // thread, so use it only for the userspace datapath, whose table has no other interface.
-func (s privateSwitch) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
+func (s *Switch) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	go func() {
 		err := s.scanConntrack(r, &ctscan.Sender{Post: s.cfg.Post, Visit: visit, Closed: s.lifetime.Done()})
 		s.cfg.Post(func() { done(err) })

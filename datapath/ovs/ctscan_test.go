@@ -41,7 +41,7 @@ func scanReply(t *testing.T, visit func(ctscan.Batch), parts ...string) error {
 	r := ctscan.Request{Zones: []uint16{5}}
 	r.Scope.Add(netip.MustParsePrefix("10.0.0.8/30"))
 	result := make(chan error)
-	privateSwitch{s}.ScanConntrack(r, visit, func(err error) { result <- err })
+	s.ScanConntrack(r, visit, func(err error) { result <- err })
 	return <-result
 }
 

@@ -28,7 +28,6 @@ import (
 	"towtank/datapath/ovsdb"
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
-	"towtank/lib/private"
 )
 
 // Config configures a Switch: the sockets of the bridge, and the callbacks for its events.
@@ -101,14 +100,9 @@ type Switch struct {
 	// restored is the connection over which flow-restore-wait was cleared.
 	restored *database.Client
 
-	//lint:ignore U1000 private.Of uses it
-	switchPart
 }
 
-type switchPart = private.Part[privateSwitch]
 
-// privateSwitch has the methods of a Switch that are not for users. Other packages reach them with private.Of.
-type privateSwitch struct{ *Switch }
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
@@ -118,7 +112,6 @@ func Connect(cfg Config) (*Switch, error) { return ConnectContext(context.Backgr
 // ConnectContext is like Connect, but ctx can cancel the first attempt. The context is not used after that.
 func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
 	s := &Switch{cfg: cfg, reportedPorts: map[string]datapath.PortEvent{}}
-	private.Of(s).Switch = s
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
 	if cfg.RetryEvery == 0 {
 		s.cfg.RetryEvery = time.Second

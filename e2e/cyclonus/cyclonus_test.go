@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 // setUp creates a simulated cluster with the Pods and Services of "cyclonus generate". It also returns an interpreter
 // for that cluster, and the generated cases that have none of the tags in without.
 func setUp(t *testing.T, o sim.Options, without []string) (*tank, *connectivity.Interpreter, []*generator.TestCase) {
-	o.V6, o.Datapath = *ipv6, *datapath
+	o.V4, o.V6 = !*ipv6, *ipv6
+	o.Datapath = *datapath
 	k, err := newTank(o)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +76,7 @@ func TestGeneratedCases(t *testing.T) {
 	for n := range clusters {
 		t.Run(fmt.Sprint("cluster ", n+1), func(t *testing.T) {
 			t.Parallel()
-			k, interpreter, cases := setUp(t, sim.Options{Seed: uint64(n + 1)}, without)
+			k, interpreter, cases := setUp(t, sim.DefaultOptions(uint64(n + 1)), without)
 			if len(cases) != want {
 				t.Fatalf("Cyclonus has %d cases, want %d", len(cases), want)
 			}
@@ -116,7 +117,9 @@ func explain(result *connectivity.Result) (text string) {
 
 // The harness can detect errors: a deny-all case must fail if the agents do not enforce policies.
 func TestCaseFailsWithoutEnforcement(t *testing.T) {
-	_, interpreter, cases := setUp(t, sim.Options{Seed: 1, NetworkPolicy: "off"}, nil)
+	options := sim.DefaultOptions(1)
+	options.NetworkPolicy = "off"
+	_, interpreter, cases := setUp(t, options, nil)
 	i := slices.IndexFunc(cases, func(c *generator.TestCase) bool { return c.Tags[generator.TagDenyAll] })
 	if i < 0 {
 		t.Fatal("no case denies everything")

@@ -29,7 +29,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/kubeproxy"
-	"towtank/lib/private"
 )
 
 var (
@@ -88,11 +87,11 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	if s.Connections != nil {
 		s.Connections = faultyConnections{s.Connections, i}
 	}
-	if cleaner := private.Of(&s).KubeProxy; cleaner != nil {
-		private.Of(&s).KubeProxy = faultyKubeProxy{cleaner, i}
+	if cleaner := s.KubeProxy; cleaner != nil {
+		s.KubeProxy = faultyKubeProxy{cleaner, i}
 	}
-	if scan := private.Of(&s).ScanConntrack; scan != nil {
-		private.Of(&s).ScanConntrack = i.faultyScanner(scan)
+	if scan := s.ScanConntrack; scan != nil {
+		s.ScanConntrack = i.faultyScanner(scan)
 	}
 	return s, i.handleEvent
 }

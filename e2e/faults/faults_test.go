@@ -23,7 +23,6 @@ import (
 	"towtank/e2e/apiserver"
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
-	"towtank/lib/private"
 	"towtank/sim/effects"
 )
 
@@ -126,7 +125,7 @@ func newRig(t *testing.T) *rig {
 	}
 	r.node = &fakeNode{post: r.q.Post}
 	seams := agent.Seams{Switch: fakeSwitch{r.node}, Host: fakeHost{r.node}, IPAM: r.node, Connections: r.node}
-	private.Of(&seams).KubeProxy = fakeKubeProxy{node: r.node}
+	seams.KubeProxy = fakeKubeProxy{node: r.node}
 	r.seams, r.handle = i.Wrap(ctx, r.q, seams, func(ev any) { r.received = append(r.received, ev) })
 	go r.q.Run(ctx)
 	return r
@@ -297,7 +296,7 @@ func TestOperationsOutsideOfChanges(t *testing.T) {
 		{"list some", effects.DumpConntrack, list(netip.MustParseAddr("172.18.0.50"))},
 		{"restore", effects.Flush, func(done func(error)) { r.seams.Connections.RestoreConnections(nil, done) }},
 		{"remove kube-proxy", effects.IPTables,
-			func(done func(error)) { private.Of(&r.seams).KubeProxy.Run(kubeproxy.Step{}, done) }},
+			func(done func(error)) { r.seams.KubeProxy.Run(kubeproxy.Step{}, done) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := gomega.NewWithT(t)

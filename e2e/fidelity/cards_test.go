@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -47,7 +46,7 @@ func TestAddressOrderMatchesLinux(t *testing.T) {
 			want = append(want, netip.MustParsePrefix(strings.Fields(line)[3]))
 		}
 		var got []netip.Prefix
-		for _, a := range private.Of(model.n).ListAddresses("r1") {
+		for _, a := range model.n.ListAddresses("r1") {
 			got = append(got, a.Prefix)
 		}
 		if !slices.Equal(got, want) {

@@ -21,7 +21,7 @@ import (
 func twoNodes(t *testing.T) *Site {
 	t.Helper()
 	s := &Site{
-		agents: &settings.Settings{ProxyAll: true}, serviceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
+		agents: &settings.File{ProxyAll: true}, serviceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
 		outsideIP: netip.MustParseAddr("192.168.77.254"),
 	}
 	if err := s.setFree("192.168.77.20-192.168.77.199"); err != nil {

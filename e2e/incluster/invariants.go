@@ -9,7 +9,8 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/units"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
+	nodecheck "towtank/scenarios/judge/invariant/node"
 	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -24,7 +25,7 @@ type invariants struct{ t *tank }
 
 func (t *tank) Invariants() runner.Invariants { return invariants{t} }
 
-func (i invariants) AfterSettle() (out []judge.Result) {
+func (i invariants) AfterSettle() (out []invariant.Result) {
 	var list []*v1beta1.Egress
 	i.t.API(func(k *kube.Cluster) {
 		for _, x := range k.List(kube.KindEgress) {
@@ -40,7 +41,7 @@ func (i invariants) AfterSettle() (out []judge.Result) {
 			if holders := i.t.Holders(ip); len(holders) != 1 || holders[0] != e.Status.EgressNode {
 				const format = "Egress %s: the status says that %s has %s, and %v have it"
 				detail := fmt.Sprintf(format, e.Name, e.Status.EgressNode, ip, holders)
-				out = append(out, judge.Result{ID: 3, Node: e.Status.EgressNode, Detail: detail})
+				out = append(out, invariant.Result{ID: 3, Node: e.Status.EgressNode, Detail: detail})
 			}
 		}
 	}
@@ -55,14 +56,14 @@ func (i invariants) Clean(node string) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
-	of := judge.Common{Cluster: apiOnly{Tank: i.t}}
-	return units.Unclean(list, of.Orphaned)
+	owners := nodecheck.Owners{Cluster: apiOnly{Tank: i.t}}
+	return units.Unclean(list, owners.Orphaned)
 }
 
-// apiOnly adapts a runner.Tank to the interface judge.Cluster, for checks that only need the API objects. Only API
-// and Holders are forwarded to the Tank. The embedded judge.Cluster is nil, so its other methods must not be called.
+// apiOnly adapts a runner.Tank to the interface invariant.Cluster, for checks that only need the API objects. Only API
+// and Holders are forwarded to the Tank. The embedded invariant.Cluster is nil, so its other methods must not be called.
 type apiOnly struct {
-	judge.Cluster
+	invariant.Cluster
 	runner.Tank
 }
 
@@ -72,22 +73,21 @@ func (a apiOnly) Holders(ip netip.Addr) []string { return a.Tank.Holders(ip) }
 
 // Probed would check a probe's result against the invariants, but always returns nil here. In a real cluster, it is not
 // known which API state each agent had received when the probe ran.
-func (i invariants) Probed(runner.Flow, sim.Result) []judge.Result { return nil }
+func (i invariants) Probed(runner.Flow, sim.Result) []invariant.Result { return nil }
 
-func (i invariants) End(keep bool) []judge.Result {
-	of := judge.Common{Cluster: apiOnly{Tank: i.t}}
-	return of.End(i, keep)
+func (i invariants) End(keep bool) []invariant.Result {
+	return nodecheck.End(apiOnly{Tank: i.t}, i, keep)
 }
 
 func (i invariants) EndFaults() error { return nil }
 
 func (i invariants) Settle() error { return i.t.settle(0) }
 
-func (i invariants) Last() []judge.Result { return i.AfterSettle() }
+func (i invariants) Last() []invariant.Result { return i.AfterSettle() }
 
 func (i invariants) RemoveContainers() {}
 
-func (i invariants) Empty() (out []judge.Result) {
+func (i invariants) Empty() (out []invariant.Result) {
 	for _, name := range i.t.names {
 		units, err := i.t.store(name)
 		var wrong []string
@@ -100,7 +100,7 @@ func (i invariants) Empty() (out []judge.Result) {
 			}
 		}
 		if len(wrong) > 0 {
-			out = append(out, judge.Result{ID: 6, Node: name,
+			out = append(out, invariant.Result{ID: 6, Node: name,
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}

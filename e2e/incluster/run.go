@@ -15,7 +15,7 @@ import (
 
 	"towtank/agent/config/settings"
 	"towtank/internal/remote"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
 	"towtank/sim/kube"
@@ -81,7 +81,7 @@ func (t *Site) Run(f *lang.File, opts runner.Options, obs runner.Observer) (runn
 		return end, nil
 	}
 	var in *tank
-	opts.NewTank = func(lang.Options, func([]judge.Result)) (_ runner.Tank, err error) {
+	opts.NewTank = func(lang.Options, func([]invariant.Result)) (_ runner.Tank, err error) {
 		in, err = newTank(t)
 		return in, err
 	}
@@ -212,11 +212,11 @@ func (t *Site) settingsMismatch(f *lang.File, o lang.Option) string {
 		}
 	}
 	options := f.Options(backend)
-	wanted := settings.Of(&options)
+	wanted := &options.Settings
 	for _, key := range keys {
 		s := settings.Lookup(key)
 		want := settings.Format(s.Value(wanted))
-		if have := settings.Format(s.Value(t.agents)); want != have {
+		if have := settings.Format(s.Value(&t.agents.Settings)); want != have {
 			return fmt.Sprintf("it is for %s=%s, and the agents have %s", key, want, cmp.Or(have, "none"))
 		}
 	}

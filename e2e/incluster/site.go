@@ -79,7 +79,7 @@ type Site struct {
 	run               string // the Namespace of the node peers, and their run label
 	unregisterCleanup func() // cancels the removal on a signal or at exit
 	nodes             []*node
-	agents            *settings.Settings
+	agents            *settings.File
 	serviceCIDR       netip.Prefix // the IPv4 network of Services
 	firstFreeIP       netip.Addr   // start of the range Settings.Free
 	numFreeIPs        int          // size of that range

@@ -23,7 +23,7 @@ import (
 
 // settings converts scenario options to the contents of the agent's settings file.
 func (c *cluster) settings(o lang.Options) ([]byte, error) {
-	file := agentsettings.Of(&o)
+	file := &o.Settings
 	file.ClusterCIDRs = sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs)
 	values := agentsettings.Changes(file)
 	maps.Copy(values, c.programs.settings)
@@ -126,7 +126,7 @@ func (m *machine) agentProcess() *space.Process {
 // stopAgent sends SIGTERM to the agent, and waits until it has exited. Unlike SIGKILL, this signal gives the agent a
 // chance to tell the other agents that it is leaving.
 func (m *machine) stopAgent() {
-	leaves := m.isQuiet() && !m.c.opts.NoLeaveOnStop
+	leaves := m.isQuiet() && m.c.opts.LeaveOnStop
 	m.endAgent(syscall.SIGTERM)
 	m.hasLeft.Store(leaves)
 }

@@ -30,7 +30,7 @@ spec:
 		t.Fatal(err)
 	}
 	c.api.ClearFaults(m.name)
-	if failures := newInvariants(c).AfterSettle(); len(failures) > 0 {
+	if failures := c.Invariants().AfterSettle(); len(failures) > 0 {
 		t.Error(failures)
 	}
 	if after, err := m.lastWrite(); err != nil || after == before {

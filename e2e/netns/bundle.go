@@ -11,7 +11,7 @@ import (
 
 	"towtank/datapath/openflow"
 	"towtank/internal/diagnose/bundle"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -19,13 +19,13 @@ import (
 // checkBundles compares each node with its expected state, as a diagnostic bundle does. It returns one violation of
 // invariant 1 for each node that differs or cannot be compared. It checks nothing if the cluster is not stable (see
 // isStable), or if the kubelet is waiting to retry a Pod.
-func (i invariants) checkBundles() (out []judge.Result) {
+func (i invariants) checkBundles() (out []invariant.Result) {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() {
 		return nil
 	}
 	for _, m := range i.c.nodes() {
 		if why := m.bundleDifferences(); why != "" {
-			out = append(out, judge.Result{ID: 1, Node: m.name, Detail: why})
+			out = append(out, invariant.Result{ID: 1, Node: m.name, Detail: why})
 		}
 	}
 	return out

@@ -41,7 +41,6 @@ import (
 	"towtank/e2e/traffic"
 	"towtank/lib/cleanup"
 	"towtank/lib/cleanup/marker"
-	"towtank/scenarios/judge"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/lang"
@@ -95,11 +94,11 @@ type cluster struct {
 	mu             sync.Mutex
 	groups         [][]string // the groups of the current partition
 	problems       []string
-	supervised     []namedProcess    // the processes whose unexpected exit is reported as a crash
-	violations     []judge.Result    // invariant violations since the last check
-	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
-	networkFaulted bool              // set by a partition or loss step
-	lastSourcePort map[string]uint16 // by client name
+	supervised     []namedProcess     // the processes whose unexpected exit is reported as a crash
+	violations     []invariant.Result // invariant violations since the last check
+	settledVersion uint64             // API version at the last settle, or 0 if a node was not quiet then
+	networkFaulted bool               // set by a partition or loss step
+	lastSourcePort map[string]uint16  // by client name
 	tokens         uint64
 	answers        netpol.Answers
 	// portChanges counts the running CNI calls that add or remove ports. portsChanged is when the last such call ended.
@@ -256,14 +255,14 @@ func (c *cluster) recordProblem(err error) {
 }
 
 // recordViolations stores invariant violations, which the next invariant check reports.
-func (c *cluster) recordViolations(list []judge.Result) {
+func (c *cluster) recordViolations(list []invariant.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.violations = append(c.violations, list...)
 }
 
 // takeViolations returns the recorded invariant violations and clears them.
-func (c *cluster) takeViolations() []judge.Result {
+func (c *cluster) takeViolations() []invariant.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	list := c.violations

@@ -6,13 +6,13 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
-// clusterView exposes a cluster to judge.Common, which implements the invariant checks that all scenario backends
+// clusterView exposes a cluster to the invariant checks that all scenario backends
 // share.
 type clusterView struct{ c *cluster }
 
@@ -37,10 +37,10 @@ func (s clusterView) Holders(ip netip.Addr) []string {
 	return out
 }
 
-func (s clusterView) State() []judge.NodeState {
-	var out []judge.NodeState
+func (s clusterView) State() []invariant.NodeState {
+	var out []invariant.NodeState
 	for _, m := range s.c.nodes() {
-		n := judge.NodeState{Name: m.name, UnquietHost: m.unquietReason()}
+		n := invariant.NodeState{Name: m.name, UnquietHost: m.unquietReason()}
 		n.Unquiet = n.UnquietHost
 		if n.Unquiet == "" && !m.ovs.Running() {
 			n.Unquiet = "its vswitchd does not run"

@@ -123,7 +123,7 @@ func (c *cluster) Forge(origin, pod runner.Machine, v6 bool) (bool, error) {
 		return false, err
 	}
 	header, port := []byte{0, 0, 0x65, 0x58, 0, 0, 0, 0}, uint16(genevePort) // RFC 8926: Ethernet, VNI 0
-	if c.opts.Tunnel == modes.TunnelVXLAN {
+	if c.opts.TunnelType == modes.TunnelVXLAN {
 		header, port = []byte{8, 0, 0, 0, 0, 0, 0, 0}, vxlanPort // RFC 7348
 	}
 	var listener, out net.Conn

@@ -12,7 +12,7 @@ import (
 	"towtank/scenarios/runner"
 )
 
-// Each exemption for netns must be necessary: its scenario fails without it. scenarios/judge/invariant/simulator has
+// Each exemption for netns must be necessary: its scenario fails without it. scenarios/judge has
 // the same test for the simulator's exemptions.
 func TestEachExemptionIsNeeded(t *testing.T) {
 	requireNodes(t)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/shell"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
 	"towtank/sim/kube"
@@ -238,7 +238,7 @@ func (c *cluster) exec(name, command string) (string, error) {
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
 		if m.isQuiet() && !m.hasManualChange() {
 			// Check now, because later changes may be the command's.
-			c.recordViolations(m.unlessKilled(func() []judge.Result { return m.checkOwnership(true) }))
+			c.recordViolations(m.unlessKilled(func() []invariant.Result { return m.checkOwnership(true) }))
 		}
 		m.swapManualChange(true)
 		c.egressSources.addHostNAT(name, command)

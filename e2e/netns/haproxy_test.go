@@ -14,7 +14,6 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/outage"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -143,7 +142,7 @@ func TestHAProxyLosesOnlyWhatIsPredicted(t *testing.T) {
 		for i, timing := range haproxyTimings {
 			results := streams[i].Stop()
 			do("stream-stop s%d", timing.port)
-			gaps := private.Of(&last).Gaps
+			gaps := last.Gaps
 			var losses []time.Duration
 			for _, res := range results {
 				if res.Verdict != sim.OK {

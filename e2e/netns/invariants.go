@@ -16,7 +16,8 @@ import (
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/e2e/units"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
+	nodecheck "towtank/scenarios/judge/invariant/node"
 	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -35,18 +36,11 @@ import (
 //	6  after everything is deleted, the agent wants only what the nodes need, and an audit writes nothing
 //	8  no probe that policies forbid arrives (policies.go)
 //	14 if encryption is required, no tunnel packet is sent unencrypted (encryption.go)
-type invariants struct {
-	judge.Common
-	c *cluster
-}
+type invariants struct{ c *cluster }
 
-func (c *cluster) Invariants() runner.Invariants { return newInvariants(c) }
+func (c *cluster) Invariants() runner.Invariants { return invariants{c} }
 
-func newInvariants(c *cluster) invariants {
-	return invariants{judge.Common{Cluster: clusterView{c}}, c}
-}
-
-func (i invariants) AfterSettle() []judge.Result {
+func (i invariants) AfterSettle() []invariant.Result {
 	defer i.c.holdSettled()()
 	out := i.c.takeViolations()
 	var settled []*machine
@@ -57,7 +51,7 @@ func (i invariants) AfterSettle() []judge.Result {
 		settled = append(settled, m)
 		out = append(out, m.unlessKilled(m.checkSettled)...)
 	}
-	addresses.Check(i.Cluster, i.c.invariants, addresses.Lag{})
+	addresses.Check(clusterView{i.c}, i.c.invariants, addresses.Lag{})
 	out = slices.Concat(out, i.c.wire.takeViolations(), i.c.invariants.Take())
 	for _, m := range settled {
 		i.c.wire.endLossOfNATRules(m)
@@ -66,12 +60,12 @@ func (i invariants) AfterSettle() []judge.Result {
 }
 
 // checkSettled checks invariants 1 and 2 on a quiet node of a settled cluster.
-func (m *machine) checkSettled() (out []judge.Result) {
+func (m *machine) checkSettled() (out []invariant.Result) {
 	// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
 	// retry does not count as a write of the audit.
 	if m.unsettledByFault.Swap(false) {
 		if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
-			out = append(out, judge.Result{ID: 1, Node: m.name, Detail: err.Error()})
+			out = append(out, invariant.Result{ID: 1, Node: m.name, Detail: err.Error()})
 		}
 	}
 	if m.swapManualChange(false) {
@@ -80,7 +74,7 @@ func (m *machine) checkSettled() (out []judge.Result) {
 	// Check ownership before the next audit, which would remove unwanted objects.
 	out = append(out, m.checkOwnership(false)...)
 	if why := m.auditSettled(); why != "" {
-		out = append(out, judge.Result{ID: 1, Node: m.name, Detail: why})
+		out = append(out, invariant.Result{ID: 1, Node: m.name, Detail: why})
 	}
 	m.c.recordProblem(m.recordForeign())
 	return out
@@ -92,12 +86,12 @@ func (m *machine) checkSettled() (out []judge.Result) {
 // It checks nothing if the cluster is not stable (see isStable), or if an "observe" step is watching the node's
 // connections. It also checks nothing while the kubelet is retrying a Pod, because that Pod's CNI call would cause
 // writes.
-func (i invariants) checkRestart() []judge.Result {
+func (i invariants) checkRestart() []invariant.Result {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() || len(i.c.nodes()) == 0 {
 		return nil
 	}
 	m := i.c.nodes()[i.c.restartSeed%len(i.c.nodes())]
-	fail := func(why string) []judge.Result { return []judge.Result{{ID: 1, Node: m.name, Detail: why}} }
+	fail := func(why string) []invariant.Result { return []invariant.Result{{ID: 1, Node: m.name, Detail: why}} }
 	if m.isWatched() { // the new agent would have no observer, and would remove the flows that copy connections
 		return nil
 	}
@@ -223,7 +217,7 @@ func (m *machine) lastWrite() (uint64, error) {
 
 // Probed returns no violations. On real nodes, the method Probe already compares each test connection with the
 // reference model (see judgeProbe).
-func (i invariants) Probed(runner.Flow, sim.Result) []judge.Result { return nil }
+func (i invariants) Probed(runner.Flow, sim.Result) []invariant.Result { return nil }
 
 func (i invariants) Clean(node string) []string {
 	m := i.c.machine(node)
@@ -238,7 +232,7 @@ func (i invariants) Clean(node string) []string {
 	if err != nil {
 		return append(out, err.Error())
 	}
-	return append(out, units.Unclean(list, i.Orphaned)...)
+	return append(out, units.Unclean(list, nodecheck.Owners{Cluster: clusterView{i.c}}.Orphaned)...)
 }
 
 // finalSettleTimeout limits how long the cluster may take to finish all pending work at the end of a scenario. It
@@ -248,11 +242,11 @@ const finalSettleTimeout = 2 * time.Minute
 // End runs the invariant checks at the end of a scenario, and returns the violations. These checks delete the
 // scenario's Kubernetes objects, so they are skipped if the flag keep is true. In either case, the result includes the
 // violations in captured frames that have not been reported yet.
-func (i invariants) End(keep bool) []judge.Result {
+func (i invariants) End(keep bool) []invariant.Result {
 	i.c.logs.printf("the steps have ended; the last checks restart an agent, and delete all objects")
-	out := append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
+	out := append(nodecheck.End(clusterView{i.c}, i, keep), i.c.wire.takeViolations()...)
 	for _, problem := range i.c.Problems() { // no step follows that could report them
-		out = append(out, judge.Result{ID: 6, Detail: "during the last checks: " + problem})
+		out = append(out, invariant.Result{ID: 6, Detail: "during the last checks: " + problem})
 	}
 	return out
 }
@@ -260,7 +254,7 @@ func (i invariants) End(keep bool) []judge.Result {
 func (i invariants) Settle() error { return i.c.settle(finalSettleTimeout) }
 
 // Last runs the checks of AfterSettle, and then the checks that would disturb a running scenario.
-func (i invariants) Last() []judge.Result {
+func (i invariants) Last() []invariant.Result {
 	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.checkBundles(), i.checkRestart())
 }
 
@@ -293,8 +287,8 @@ func (i invariants) RemoveContainers() {
 // Empty checks that the nodes are clean after the scenario's Kubernetes objects are deleted (invariant 6). Each node
 // must have only its permanent datapath objects and the objects for reaching other nodes. No Pod address may remain
 // allocated. Empty returns the violations, together with any of other invariants that have not been reported yet.
-func (i invariants) Empty() []judge.Result {
-	var out []judge.Result
+func (i invariants) Empty() []invariant.Result {
+	var out []invariant.Result
 	for _, m := range i.c.nodes() {
 		out = append(out, m.checkOwnership(true)...)
 		var wrong []string
@@ -312,7 +306,7 @@ func (i invariants) Empty() []judge.Result {
 		}
 		wrong = append(wrong, m.allocatedAddresses()...)
 		if len(wrong) > 0 {
-			out = append(out, judge.Result{ID: 6, Node: m.name,
+			out = append(out, invariant.Result{ID: 6, Node: m.name,
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}

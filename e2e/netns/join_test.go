@@ -19,7 +19,6 @@ import (
 	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
 	"towtank/e2e/machine/space"
-	"towtank/lib/private"
 )
 
 const (
@@ -128,7 +127,7 @@ func (n busyNode) zonesWithFlowsTo(tb testing.TB, server netip.Addr) (zones []ui
 	r := ctscan.Request{Zones: []uint16{ctscan.HostZone, pipeline.ServiceZone(false)}}
 	r.Scope.Add(netip.PrefixFrom(server, server.BitLen()))
 	result := make(chan error)
-	private.Of(n.kernel).ScanConntrack(r, func(b ctscan.Batch) {
+	n.kernel.ScanConntrack(r, func(b ctscan.Batch) {
 		for _, e := range b.Entries {
 			zones = append(zones, e.Zone)
 		}

@@ -213,7 +213,7 @@ func (m *machine) boot() error {
 	if err := m.c.wire.watchAddresses(m.name, s); err != nil {
 		return err
 	}
-	if !onKernel() && m.c.opts.Traffic != string(config.NoEncap) {
+	if !onKernel() && m.c.opts.TrafficMode != config.NoEncap {
 		if err := s.Do(func() error { return m.c.routes.WatchRoutes(s.Done()) }); err != nil {
 			return err
 		}

@@ -14,7 +14,6 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
-	agentsettings "towtank/agent/config/settings"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/lang"
@@ -25,7 +24,7 @@ import (
 
 // referenceOptions converts scenario options to the options of the reference model.
 func referenceOptions(o lang.Options) *reference.Options {
-	r := history.ReferenceOptions(agentsettings.Of(&o), o.IPv4(), o.IPv6())
+	r := history.ReferenceOptions(&o.Settings, o.IPv4(), o.IPv6())
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	return r
 }

@@ -99,7 +99,7 @@ kind: Pod
 metadata: {name: a, annotations: {ipam.antrea.io/ippools: missing}}
 spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
-	checks := newInvariants(c)
+	checks := invariants{c}
 	end := time.Now().Add(waitTimeout)
 	for range 2 {
 		for before := c.containers.activity.Load(); c.containers.activity.Load() == before; {

@@ -14,7 +14,7 @@ import (
 	"towtank/agent/cnicall"
 	"towtank/agent/shell"
 	"towtank/e2e/machine/space"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 )
 
 // This file has the backend's own requests to agents, the controller and peers. Any of these processes may stop during
@@ -42,7 +42,7 @@ func sendRequest(p *space.Process, send func() error) error {
 
 // unlessKilled returns the violations that inspect finds on the node. It discards them if a fault has killed the agent
 // meanwhile, because the checks need a running agent. They are repeated when the node is quiet again.
-func (m *machine) unlessKilled(inspect func() []judge.Result) []judge.Result {
+func (m *machine) unlessKilled(inspect func() []invariant.Result) []invariant.Result {
 	agent := m.agentProcess()
 	if violations := inspect(); !agent.Terminated() {
 		return violations

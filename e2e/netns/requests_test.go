@@ -11,7 +11,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -79,7 +79,7 @@ func TestAnAgentThatDoesNotAnswerProvesNoAbsenceOfWrites(t *testing.T) {
 	_, err := c.Writes("n1", nil)
 	g.Expect(err).To(MatchError(errNotListening))
 	g.Expect(m.unlessKilled(m.checkSettled)).NotTo(BeEmpty())
-	g.Expect(m.unlessKilled(func() []judge.Result {
+	g.Expect(m.unlessKilled(func() []invariant.Result {
 		c.killClient("n1")
 		return m.checkSettled()
 	})).To(BeEmpty())

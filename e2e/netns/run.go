@@ -15,7 +15,7 @@ import (
 	"towtank/e2e/machine/prereq"
 	"towtank/e2e/machine/pressure"
 	"towtank/e2e/machine/vswitchd"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
 	"towtank/sim"
@@ -80,7 +80,7 @@ func (s Settings) Run(f *lang.File, opts runner.Options, obs runner.Observer) (r
 		defer gate.Admit()()
 	}
 	var c *cluster
-	opts.NewTank = func(o lang.Options, _ func([]judge.Result)) (t runner.Tank, err error) {
+	opts.NewTank = func(o lang.Options, _ func([]invariant.Result)) (t runner.Tank, err error) {
 		if c, err = newCluster(o, p); err == nil {
 			c.restartSeed = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
 			c.invariants = cmp.Or(opts.Judge, c.invariants)

@@ -7,8 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/connection"
+	"towtank/scenarios/judge/invariant/trials"
 	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/runner"
 	"towtank/sim"
@@ -51,7 +52,7 @@ func (m *machine) hasManualChange() bool {
 // the reference model cannot predict the connection.
 func (c *cluster) decidingNode(f runner.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
-	caller := judge.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
+	caller := connection.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
 	at := ""
 	next := f.Next
 	for _, m := range c.nodes() {
@@ -145,7 +146,7 @@ func (c *cluster) judgeProbe(f runner.Flow, r sim.Result) {
 	for try := 1; try < maxProbeAttempts && unexplainedDrop(); try++ {
 		k, err := c.dial(f, finished)
 		if err != nil {
-			c.recordViolations([]judge.Result{{ID: 5, Detail: err.Error()}})
+			c.recordViolations([]invariant.Result{{ID: 5, Detail: err.Error()}})
 			return
 		}
 		probe = c.observe(f, k.last)
@@ -161,16 +162,15 @@ func (c *cluster) judgeProbe(f runner.Flow, r sim.Result) {
 
 // tryServices opens an evenly spaced sample of all possible TCP and UDP connections from Pods and nodes to Services. It
 // returns the invariant violations. It does nothing unless the cluster is stable (see isStable).
-func (c *cluster) tryServices() []judge.Result {
+func (c *cluster) tryServices() []invariant.Result {
 	if !c.isStable() {
 		return nil
 	}
-	var nodes []judge.Host
+	var nodes []trials.Host
 	for _, m := range c.nodes() {
-		nodes = append(nodes, judge.Host{Name: m.name, Addrs: m.addresses()})
+		nodes = append(nodes, trials.Host{Name: m.name, Addrs: m.addresses()})
 	}
-	common := judge.Common{Cluster: clusterView{c}}
-	targets := common.Targets(nodes, c.reference.ServiceCIDRs)
+	targets := trials.Targets(clusterView{c}, nodes, c.reference.ServiceCIDRs)
 	var flows []runner.Flow
 	for _, from := range c.clients() {
 		for _, t := range targets {
@@ -185,7 +185,7 @@ func (c *cluster) tryServices() []judge.Result {
 		f := flows[i*len(flows)/count]
 		all.Go(func() {
 			if k, err := c.dial(f, finished); err != nil {
-				c.recordViolations([]judge.Result{{ID: 5, Detail: err.Error()}})
+				c.recordViolations([]invariant.Result{{ID: 5, Detail: err.Error()}})
 			} else {
 				c.judgeProbe(f, k.last)
 			}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"towtank/internal/peer"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 	"towtank/scenarios/runner"
@@ -97,7 +97,7 @@ func observedNodesWith(t testing.TB, p *programs, opts runner.Options, text stri
 	opts.NoEnd = true
 	opts.Backend = backend()
 	opts.Cannot = unsupportedFlow
-	opts.NewTank = func(o lang.Options, _ func([]judge.Result)) (runner.Tank, error) {
+	opts.NewTank = func(o lang.Options, _ func([]invariant.Result)) (runner.Tank, error) {
 		var err error
 		c, err = newCluster(o, p)
 		return c, err
@@ -360,7 +360,7 @@ settle
 probe default/a -> ext expect ok source=172.18.0.50
 probe default/a -> svc/default/web:tcp expect ok
 `+service+egress)
-	i := newInvariants(c)
+	i := invariants{c}
 	run := func(node, command string) {
 		t.Helper()
 		if _, err := c.machine(node).exec(command); err != nil {
@@ -386,7 +386,7 @@ probe default/a -> svc/default/web:tcp expect ok
 		id               int
 		what, node, with string
 		do               func()
-		check            func() []judge.Result
+		check            func() []invariant.Result
 		undo             string
 	}{
 		{
@@ -424,19 +424,19 @@ probe default/a -> svc/default/web:tcp expect ok
 		{
 			id: 2, what: "nobody wants an ipset of ours", node: "n1", with: "ipset create TOWTANK-LOST",
 			do:    func() { run("n1", "ipset create TOWTANK-LOST hash:ip") },
-			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []invariant.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ipset destroy TOWTANK-LOST",
 		},
 		{
 			id: 2, what: "a route of others is new", node: "n1", with: "new:  route 203.0.113.0/24 dev lo",
 			do:    func() { run("n1", "ip route add 203.0.113.0/24 dev lo") },
-			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []invariant.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ip route del 203.0.113.0/24",
 		},
 		{
 			id: 2, what: "a flow of others is new", node: "n1", with: "new:  flow cookie=0x5",
 			do:    func() { run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=200,priority=9,actions=drop") },
-			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []invariant.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
 		},
 		{
@@ -521,7 +521,7 @@ probe default/a -> svc/default/web:tcp expect ok
 			tc.check = i.AfterSettle
 		}
 		got := tc.check()
-		if !slices.ContainsFunc(got, func(r judge.Result) bool {
+		if !slices.ContainsFunc(got, func(r invariant.Result) bool {
 			nodeMatches := tc.node == "" || r.Node == tc.node
 			return r.ID == tc.id && nodeMatches && strings.Contains(r.Detail, tc.with)
 		}) {

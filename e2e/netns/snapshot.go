@@ -10,7 +10,7 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/node"
 )
 
@@ -104,15 +104,15 @@ const recheckDelay = 500 * time.Millisecond
 // checkOwnership returns the node's violations of invariant 2, such as leftover Towtank objects and flows with dangling
 // references. It always checks the switch. If withHost is set, it also checks the host, and that the objects of other
 // software are unchanged. Call it only while no injected fault disturbs the node.
-func (m *machine) checkOwnership(withHost bool) []judge.Result {
+func (m *machine) checkOwnership(withHost bool) []invariant.Result {
 	wrong := m.wrongObjects(withHost)
 	if len(wrong) > 0 {
 		time.Sleep(recheckDelay)
 		wrong = m.wrongObjects(withHost)
 	}
-	var out []judge.Result
+	var out []invariant.Result
 	for _, w := range wrong {
-		out = append(out, judge.Result{ID: 2, Node: m.name, Detail: w})
+		out = append(out, invariant.Result{ID: 2, Node: m.name, Detail: w})
 	}
 	return out
 }
@@ -150,7 +150,7 @@ func (m *machine) wrongObjects(withHost bool) []string {
 			if o := m.c.opts; o.RemoveKubeProxyRules && o.ProxyAll && o.ServiceProxyName == "" {
 				before = node.WithoutRemovedKubeProxy(before, p.foreign())
 			}
-			report("foreign objects changed", judge.Changes(before, p.foreign()))
+			report("foreign objects changed", node.Changes(before, p.foreign()))
 		}
 	}
 	report("objects of ours that nobody wants", unowned)

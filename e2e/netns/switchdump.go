@@ -11,7 +11,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant/node"
 )
 
 // switchDump holds the flows, groups, meters and ports of a bridge, read directly from Open vSwitch.
@@ -138,7 +138,7 @@ func (d *switchDump) dangling(objs []datapath.Object) []string {
 	for _, p := range d.ports {
 		ports[p.Number] = true
 	}
-	return judge.Dangling(objs, ports)
+	return node.Dangling(objs, ports)
 }
 
 func objectText(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }

@@ -15,7 +15,8 @@ import (
 	"towtank/agent/config"
 	"towtank/e2e/machine/space"
 	"towtank/internal/peer"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/invariant/frames"
 	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
@@ -45,8 +46,8 @@ type wireChecker struct {
 	// released the destination address, may forward that SYN.
 	openerBySYN map[synTuple]string
 	suspects    []suspectSYN
-	reported    judge.BadFrames
-	violations  []judge.Result
+	reported    frames.BadFrames
+	violations  []invariant.Result
 
 	requirements map[string]encryptionRequirement // by node name; see setRequirement
 	natByNode    map[string]natRules
@@ -106,14 +107,14 @@ func newWireChecker(c *cluster) *wireChecker {
 		dialled:      map[netip.Addr]bool{},
 		clients:      map[netip.Addr]bool{},
 		egressProbes: map[string]egressProbe{},
-		reported:     judge.BadFrames{},
+		reported:     frames.BadFrames{},
 		requirements: map[string]encryptionRequirement{},
 		natByNode:    map[string]natRules{},
 		openerBySYN:  map[synTuple]string{},
 	}
 	w.opts = &wireOptions{
 		pods:      []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"), netip.MustParsePrefix("fd00:10::/32")},
-		tunnelled: c.opts.Traffic == string(config.Encap),
+		tunnelled: c.opts.TrafficMode == config.Encap,
 	}
 	c.fabric.Listen(w.checkFrame)
 	if c.management != nil {
@@ -252,7 +253,7 @@ func (w *wireChecker) checkFrame(sender string, frame []byte) {
 	w.checkEncrypted(sender, p)
 	p.Inner = decapsulate(p, frame)
 	has := func(a netip.Addr) bool { return w.hadAddress(sender, a, time.Now()) }
-	why := judge.BadSource(p, has, w.isTransport)
+	why := frames.BadSource(p, has, w.isTransport)
 	w.recordViolation(sender, why, p)
 	if why == "" && p.IsIP() && p.Inner == nil {
 		w.checkUntunnelled(sender, p, frame)
@@ -347,13 +348,13 @@ func (w *wireChecker) recordViolation(node, reason string, p *packet.Packet) {
 
 // takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. A frame
 // that the packet capture has lost also counts as a violation.
-func (w *wireChecker) takeViolations() []judge.Result {
+func (w *wireChecker) takeViolations() []invariant.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
 		detail := "not all frames could be checked: " + err.Error()
-		w.violations = append(w.violations, judge.Result{ID: 4, Detail: detail})
+		w.violations = append(w.violations, invariant.Result{ID: 4, Detail: detail})
 	}
 	for len(w.suspects) > 0 {
 		s := w.suspects[0]

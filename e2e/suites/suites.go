@@ -10,7 +10,6 @@ import (
 	"towtank/datapath/modes"
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
-	"towtank/scenarios/spec"
 	"towtank/scenarios/spec/backend"
 )
 
@@ -22,16 +21,16 @@ func Use() {
 	switch b := backend.Requested(); b {
 	case "":
 	case "ovsdummy":
-		spec.On(ovsdummy.Run, true)
+		backend.Run = ovsdummy.Run
 	case "netns":
-		spec.On(netns.Run, false)
+		backend.Run = netns.Run
 	case "kernel":
 		if os.Getenv("TOWTANK_DATAPATH") != modes.KernelDatapath { // a guest sets it
 			fmt.Fprintln(os.Stderr, "TOWTANK_BACKEND: kernel needs a guest: run make suites BACKEND=kernel, "+
 				"or go test -exec with the program e2e/guest/exec")
 			os.Exit(2)
 		}
-		spec.On(netns.Run, false)
+		backend.Run = netns.Run
 	default:
 		fmt.Fprintf(os.Stderr, "TOWTANK_BACKEND: found %q, allowed: sim, ovsdummy, netns, kernel\n", b)
 		os.Exit(2)

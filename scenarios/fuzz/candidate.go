@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/lib/private"
 	"towtank/scenarios/fuzz/stepdeps"
 	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/judge/invariant/history"
@@ -108,8 +107,8 @@ func (s *shrinker) run(f *lang.File, seed uint64) *trial {
 	o.Observer = t
 	o.Hook = func(w *sim.World) { t.world = w }
 	o.With = func(opts runner.Options) runner.Options {
-		private.Of(&opts).AskModel = true
-		private.Of(&opts).SurviveInvalidSteps = true
+		opts.AskModel = true
+		opts.SurviveInvalidSteps = true
 		return opts
 	}
 	run := Do(f, o)

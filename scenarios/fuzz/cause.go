@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
@@ -42,8 +41,8 @@ type cause struct {
 // causeOf returns the cause of a step's failed expectation.
 func causeOf(s runner.Step) cause {
 	c := cause{want: s.Want["expect"], verdict: s.Got.Verdict, senderCause: s.Got.Cause}
-	c.reason = private.Of(&s).Reason.Cause
-	c.opinion = private.Of(&s).Reason.Opinion
+	c.reason = s.Reason.Cause
+	c.opinion = s.Reason.Opinion
 	c.reason.Values = maskAllocations(c.reason.Values) // a field of a status may be an allocated address
 	if sim.Verdict(s.Got.Verdict) != sim.OK {
 		drop := runner.LastDrop(s.Trace)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/lib/private"
 	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
@@ -116,7 +115,7 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 			g.Expect(err).NotTo(gomega.HaveOccurred())
 			text := string(small.File.Format())
 			t.Log(text)
-			g.Expect(private.Of(&small.Finding).Text).To(gomega.ContainSubstring(c.why))
+			g.Expect(small.Finding.Text).To(gomega.ContainSubstring(c.why))
 			g.Expect(text).NotTo(gomega.ContainSubstring("unrelated"))
 			for _, part := range c.keeps {
 				g.Expect(text).To(gomega.ContainSubstring(part))

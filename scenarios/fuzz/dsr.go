@@ -14,7 +14,7 @@ import (
 // third node is switched off, or if the conntrack table of the backend's node is full.
 func (g *generator) addDSRConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
-	isEncap := config.Traffic(g.opts.Traffic) == config.Encap
+	isEncap := g.opts.TrafficMode == config.Encap
 	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && isEncap && len(g.nodes) > 1
 	excludedProfile := g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile
 	possible := supportsDSR && !excludedProfile && g.brokenNode == "" && !g.usesClusterPolicies

@@ -37,7 +37,7 @@ var nextEncryptionModes = map[string][]string{
 func (g *generator) addEncryption() {
 	g.reseed(encryptionStream)
 	excludedProfile := g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile
-	supported := config.Traffic(g.opts.Traffic) == config.Encap && !g.usesAntrea && !g.keepsAntrea
+	supported := g.opts.TrafficMode == config.Encap && !g.usesAntrea && !g.keepsAntrea
 	if excludedProfile || !supported || !g.chance(40) {
 		return
 	}

@@ -18,7 +18,7 @@ func (g *generator) addFailovers() {
 		return
 	}
 	g.maybeEpisode(40, true, g.holderFailsTwice)
-	g.maybeEpisode(25, config.Traffic(g.opts.Traffic) != config.NoEncap, g.zoneLosesGateway)
+	g.maybeEpisode(25, g.opts.TrafficMode != config.NoEncap, g.zoneLosesGateway)
 }
 
 func (g *generator) holderFailsTwice() {

@@ -86,7 +86,7 @@ func (g *generator) chooseAntrea() {
 	defer func() { g.rng = saved }()
 	g.reseed(antreaStream)
 	faultsAllowed := g.weights[topicAgents] > 0 && !g.harmlessFaultsOnly
-	supported := !g.dirty && config.Traffic(g.opts.Traffic) == config.Encap && !g.usesNetworks
+	supported := !g.dirty && g.opts.TrafficMode == config.Encap && !g.usesNetworks
 	g.usesAntrea = faultsAllowed && supported && g.chance(25)
 }
 

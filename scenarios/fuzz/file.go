@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/lib/private"
 	"towtank/scenarios/lang"
 )
 
@@ -22,7 +21,7 @@ func Text(f *lang.File, seed uint64, finding *Finding, originSeed uint64, args s
 	if finding != nil {
 		lines := strings.Split(finding.String(), "\n")
 		head = append(head, comment("%s", lines[0]), comment("at: %s", stepAt(f, finding.Line)))
-		if why, _, _ := strings.Cut(private.Of(finding).Text, "\n"); why != "" {
+		if why, _, _ := strings.Cut(finding.Text, "\n"); why != "" {
 			head = append(head, comment("why: %s", why))
 		}
 	}

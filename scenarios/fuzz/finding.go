@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -28,12 +27,10 @@ type Finding struct {
 	isViolation bool // the check that failed is an invariant
 	// connection repeats the connection that has violated the invariant, if the shrinker has asked for it.
 	connection *lang.Probe
-	//lint:ignore U1000 private.Of uses it
-	findingPart
+	// Reason is the typed cause of a failed step.
+	failure.Reason `json:"-"`
 }
 
-// findingPart holds the reason for a failed expectation.
-type findingPart = private.Part[failure.Reason]
 
 // Same reports whether f and o are the same failure apart from names and numbers, that is, whether their keys are
 // equal.
@@ -66,7 +63,7 @@ func stepFinding(s runner.Step) Finding {
 	case word == "settle" || word == "advance":
 		f.What = word
 	default:
-		*private.Of(&f) = private.Of(&s).Reason
+		f.Reason = s.Reason
 		f.cause = causeOf(s)
 		if got := s.Got.String(); got != "" {
 			f.Detail += "\ngot " + got

@@ -428,15 +428,15 @@ func (g *generator) chooseOptions() {
 	}
 	switch g.rng.IntN(10) {
 	case 0:
-		set("traffic", string(config.NoEncap))
-		g.opts.Traffic = string(config.NoEncap)
+		set("traffic", config.NoEncap)
+		g.opts.TrafficMode = config.NoEncap
 	case 1:
-		set("traffic", string(config.Hybrid))
-		g.opts.Traffic = string(config.Hybrid)
+		set("traffic", config.Hybrid)
+		g.opts.TrafficMode = config.Hybrid
 	}
 	if g.chance(20) {
 		set("tunnel", modes.TunnelVXLAN)
-		g.opts.Tunnel = modes.TunnelVXLAN
+		g.opts.TunnelType = modes.TunnelVXLAN
 	}
 	if g.chance(10) {
 		set("proxyAll", "false")

@@ -41,7 +41,7 @@ func listenerSpec(addresses []string, tcp, udp int) string {
 }
 
 func (g *generator) tunnelPort() int {
-	if g.opts.Tunnel == modes.TunnelVXLAN {
+	if g.opts.TunnelType == modes.TunnelVXLAN {
 		return 4789
 	}
 	return 6081

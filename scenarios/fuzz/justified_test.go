@@ -7,7 +7,6 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/judge/failure"
@@ -98,7 +97,7 @@ func TestShrinkKeepsTheExpectationRight(t *testing.T) {
 			text := string(small.File.Format())
 			t.Log(text)
 			g.Expect(text).NotTo(gomega.ContainSubstring("unrelated"))
-			g.Expect(private.Of(&small.Finding).Opinion).To(gomega.Equal(c.opinion))
+			g.Expect(small.Finding.Opinion).To(gomega.Equal(c.opinion))
 			g.Expect(fuzz.Do(small.File, fuzz.RunOptions{Seed: small.Seed, On: c.bug}).Findings).NotTo(gomega.BeEmpty())
 			correct := fuzz.Do(small.File, fuzz.RunOptions{Seed: small.Seed})
 			g.Expect(correct.Wrong).NotTo(gomega.HaveOccurred())
@@ -111,7 +110,7 @@ func TestShrinkKeepsTheExpectationRight(t *testing.T) {
 func TestOpinionsOfTheModel(t *testing.T) {
 	const probe = "probe default/client -> svc/default/dns "
 	askModel := func(o runner.Options) runner.Options {
-		private.Of(&o).AskModel = true
+		o.AskModel = true
 		return o
 	}
 	for steps, want := range map[string]failure.Opinion{
@@ -129,7 +128,7 @@ func TestOpinionsOfTheModel(t *testing.T) {
 			t.Fatal(err)
 		}
 		run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, With: askModel, Until: func(*fuzz.Finding) bool { return true }})
-		if len(run.Findings) != 1 || private.Of(&run.Findings[0]).Opinion != want {
+		if len(run.Findings) != 1 || run.Findings[0].Opinion != want {
 			t.Errorf("%q: got %+v, want the opinion %d", steps, run.Findings, want)
 		}
 	}

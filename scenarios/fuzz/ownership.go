@@ -44,7 +44,7 @@ func (g *generator) addOwnershipIncidents() {
 // The probability is higher if the failback setting is off, because most rules that keep an address on its node apply
 // only then.
 func (g *generator) ownershipChance() int {
-	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback {
+	if file := (lang.File{Lines: g.lines}); !file.Options("sim").Failback {
 		return 60
 	}
 	return 15

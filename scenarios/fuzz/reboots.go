@@ -17,7 +17,7 @@ func (g *generator) addReboot() {
 	f.probeAll()
 
 	// Without tunnels, the other agents cannot test the switch, so only the holder's own agent can notice.
-	hasTunnels := config.Traffic(g.opts.Traffic) != config.NoEncap
+	hasTunnels := g.opts.TrafficMode != config.NoEncap
 	switch {
 	case hasTunnels && g.chance(50):
 		g.add("agent %s %s", holder, pick(g, "stop", "kill", "pause"))

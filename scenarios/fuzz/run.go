@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -87,8 +86,8 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	if o.With != nil {
 		opts = o.With(opts)
 	}
-	if private.Of(&opts).AskModel {
-		private.Of(&opts).ViolatedBy = func(p lang.Probe) { w.connection = &p }
+	if opts.AskModel {
+		opts.ViolatedBy = func(p lang.Probe) { w.connection = &p }
 	}
 	on := o.On
 	if on == nil {
@@ -171,7 +170,7 @@ func (w *findingCollector) Invariant(i runner.Invariant) {
 		w.record(Finding{
 			What: fmt.Sprintf("invariant %d", i.ID), About: normalizeDetail(i.Detail), Node: i.Node, Line: i.After,
 			Detail: i.Detail, Want: i.Want, isViolation: true, connection: connection,
-			cause: cause{symptom: *private.Of(&i)},
+			cause: cause{symptom: i.Symptom},
 		})
 	}
 }

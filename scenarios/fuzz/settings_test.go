@@ -23,7 +23,7 @@ func TestSeedsGenerateEachSimulatedSetting(t *testing.T) {
 			t.Fatal(err)
 		}
 		options := f.Options("sim")
-		generated := settings.Of(&options)
+		generated := &options.Settings
 		for name, s := range missing {
 			if f.Sets(name) && !settings.SameValue(s.Value(generated), s.TankDefault()) {
 				delete(missing, name)

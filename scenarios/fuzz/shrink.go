@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/fuzz/stepdeps"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
@@ -232,7 +231,7 @@ func (s *shrinker) addExpectation() {
 			opinion != failure.Contradicts {
 			s.best = f
 			s.finding = x
-			private.Of(&s.finding).Opinion = failure.Agrees // the clause is the model's own
+			s.finding.Opinion = failure.Agrees // the clause is the model's own
 			return
 		}
 	}
@@ -255,7 +254,7 @@ func (s *shrinker) tryLowSeeds() {
 // runOptions returns the options of a run that asks the reference model about each failed expectation.
 func (s *shrinker) runOptions(seed uint64, until func(*Finding) bool) RunOptions {
 	askModel := func(opts runner.Options) runner.Options {
-		private.Of(&opts).AskModel = true
+		opts.AskModel = true
 		return opts
 	}
 	return RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until, With: askModel}

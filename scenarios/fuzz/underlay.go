@@ -26,7 +26,7 @@ func (g *generator) addUnderlayOptions() {
 	// External hosts have routes only to the Pod CIDRs, and a dirty node masquerades Pods by flannel's rules.
 	hasIPPool := func(m lang.Manifest) bool { return bytes.Contains(m.Data, []byte("kind: IPPool")) }
 	routable := !slices.ContainsFunc(g.files, hasIPPool) && !g.usesNetworks && !g.dirty
-	isRouted := slices.Contains([]config.Traffic{config.NoEncap, config.Hybrid}, config.Traffic(g.opts.Traffic))
+	isRouted := slices.Contains([]string{config.NoEncap, config.Hybrid}, g.opts.TrafficMode)
 	// With both options, a strict rp_filter drops the replies from an InternalIP, as the manual says.
 	isFiltered := hasTransportInterface && slices.ContainsFunc(g.lines, setsReversePathFilter)
 	if isRouted && routable && !isFiltered && g.chance(50) {

@@ -21,7 +21,7 @@ func (g *generator) addGossipIncidents() {
 	if g.chance(20) {
 		g.addUpgrade()
 	}
-	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback && g.chance(40) {
+	if file := (lang.File{Lines: g.lines}); !file.Options("sim").Failback && g.chance(40) {
 		g.addSplit()
 	}
 	if g.profileAllows(topicOVS) && g.chance(20) {

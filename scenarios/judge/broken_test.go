@@ -8,6 +8,8 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/invariant/node"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -70,7 +72,7 @@ func TestFlowDeletedBehindTheAgentsBack(t *testing.T) {
 func TestRestartWouldWrite(t *testing.T) {
 	w, c := quietWorld(t)
 	installRogueFlow(t, w.Node("n1"), "host/rogue")
-	var got []Result
+	var got []invariant.Result
 	for range w.Nodes() { // each call checks a dry restart of one agent
 		w.Node("n1").ByHand()
 		got = append(got, c.AfterSettle()...)
@@ -153,7 +155,7 @@ func TestSourceIsWatchedAtEveryStep(t *testing.T) {
 	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip addr add 172.18.0.77/32 dev eth0")
 	settle(t, w)
-	var got []Result
+	var got []invariant.Result
 	w.AfterEffect = func() {
 		// The rule is in the agent's chain, because a rule of the host would make its address correct. Insert it after
 		// every write, because the agent may rewrite that chain.
@@ -188,7 +190,7 @@ func TestServiceAnswersWrongly(t *testing.T) {
 		for _, n := range w.Nodes() {
 			n.Switch().ApplyBundle([]datapath.Op{deleteOp(t, n, datapath.KindFlow, tc.flow)})
 		}
-		var got []Result
+		var got []invariant.Result
 		for range 20 { // each call probes only a sample of the connections
 			w.Node("n1").ByHand()
 			got = append(got, c.AfterSettle()...)
@@ -214,13 +216,13 @@ func TestNotClean(t *testing.T) {
 	w, c := quietWorld(t)
 	n := w.Node("n1")
 	installRogueFlow(t, n, "svcport/default/gone:tcp/v4")
-	got := strings.Join(c.Clean(n), "\n")
+	got := strings.Join(node.Clean(c.Cluster, n), "\n")
 	if !strings.Contains(got, "Service default/gone does not exist: flow") {
 		t.Errorf("%q", got)
 	}
 	// The same object with an owner that exists is no fault.
 	n.Store().Set("node/n1", datapath.Precedence{}, n.Store().Objects("svcport/default/gone:tcp/v4"))
-	for _, why := range c.Clean(n) {
+	for _, why := range node.Clean(c.Cluster, n) {
 		if strings.Contains(why, "does not exist: flow") {
 			t.Error(why)
 		}
@@ -230,7 +232,7 @@ func TestNotClean(t *testing.T) {
 // A node is judged by the objects that it has received, so events that a held watch delays cause no failure.
 func TestHeldWatchCausesNoFailure(t *testing.T) {
 	w, c := quietWorld(t)
-	var got []Result
+	var got []invariant.Result
 	w.AfterEffect = func() { got = append(got, c.AtStep()...) }
 	if err := w.Watch(w.Node("n1"), "hold", []kube.Kind{kube.KindEgress}, 0); err != nil {
 		t.Fatal(err)
@@ -306,7 +308,7 @@ func outlastDeadline(t *testing.T, w *sim.World, c *Checker) {
 	c.AfterStep()
 	advance(t, w, time.Minute)
 	c.AfterStep()
-	expectNoFailures(t, "after the deadline", c.rules.AfterAdvance())
+	expectNoFailures(t, "after the deadline", c.AfterAdvance())
 }
 
 // pauseWorker gives n1, which is outside the pool, a fault that lasts.
@@ -338,7 +340,7 @@ func TestAddressIsUnservedWhileAFaultLasts(t *testing.T) {
 	outlastDeadline(t, w, c)
 	holder, _ := gateways(w)
 	holder.Netns().Apply([]datapath.Op{deleteOp(t, holder, datapath.KindAddress, "172.18.0.50")})
-	expectFailure(t, c.rules.AfterAdvance(), 19, "", "172.18.0.50 is on no node that can forward")
+	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is on no node that can forward")
 }
 
 func TestSecondCopyWhileAFaultLasts(t *testing.T) {
@@ -347,7 +349,7 @@ func TestSecondCopyWhileAFaultLasts(t *testing.T) {
 	outlastDeadline(t, w, c)
 	holder, standby := gateways(w)
 	copyEgressIP(t, holder, standby)
-	expectFailure(t, c.rules.AfterAdvance(), 19, "", "172.18.0.50 is still on n2 and n3")
+	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is still on n2 and n3")
 }
 
 func TestFaultyStandbyTakesTheAddress(t *testing.T) {
@@ -363,7 +365,7 @@ func TestFaultyStandbyTakesTheAddress(t *testing.T) {
 	if err := w.Advance(time.Second); err != nil {
 		t.Fatal(err)
 	}
-	expectFailure(t, c.rules.AfterAdvance(), 19, standby.Name(),
+	expectFailure(t, c.AfterAdvance(), 19, standby.Name(),
 		"has taken 172.18.0.50 while its holder "+holder.Name()+" was healthy")
 }
 
@@ -385,5 +387,5 @@ func TestHealthyNodeIsUnreadyWhileAFaultLasts(t *testing.T) {
 	if n.Unready() == "" {
 		t.Fatal("the agent is ready: the test shows nothing")
 	}
-	expectFailure(t, c.rules.AfterAdvance(), 19, "n2", "it has no fault, but its agent is not ready")
+	expectFailure(t, c.AfterAdvance(), 19, "n2", "it has no fault, but its agent is not ready")
 }

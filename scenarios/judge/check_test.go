@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/invariant/node"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -58,7 +60,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 // newWorld returns a settled world with three nodes, six Pods and the manifest objects, and a Checker for it.
 func newWorld(t testing.TB, seed uint64) (*sim.World, *Checker) {
 	t.Helper()
-	o := sim.Options{Seed: seed}
+	o := optionsWith(func(o *sim.Options) { o.Seed = seed })
 	if os.Getenv("SIMLOG") != "" {
 		o.LogTo = os.Stderr
 	}
@@ -86,7 +88,7 @@ func newWorld(t testing.TB, seed uint64) (*sim.World, *Checker) {
 	for name, at := range map[string]string{"x": "n1", "y": "n2", "z": "n3"} {
 		pod(t, w, name, at, nil)
 	}
-	c := New(w)
+	c := New(w, &invariant.Judge{})
 	settle(t, w)
 	return w, c
 }
@@ -121,7 +123,7 @@ func replace(s string, pairs ...string) string { return strings.NewReplacer(pair
 func addr(s string) netip.Addr     { return netip.MustParseAddr(s) }
 func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
-func expectNoFailures(t testing.TB, when string, got []Result) {
+func expectNoFailures(t testing.TB, when string, got []invariant.Result) {
 	t.Helper()
 	for _, r := range got {
 		t.Errorf("%s: %s", when, r)
@@ -129,7 +131,7 @@ func expectNoFailures(t testing.TB, when string, got []Result) {
 }
 
 // expectFailure asserts that got includes a failure of invariant id on node, whose detail contains has.
-func expectFailure(t testing.TB, got []Result, id int, node, has string) {
+func expectFailure(t testing.TB, got []invariant.Result, id int, node, has string) {
 	t.Helper()
 	for _, r := range got {
 		if r.ID == id && r.Node == node && strings.Contains(r.Detail, has) {
@@ -144,12 +146,12 @@ func TestHealthyWorldPassesAllChecks(t *testing.T) {
 		w, c := newWorld(t, seed)
 		expectNoFailures(t, "settled", c.AfterSettle())
 		for _, n := range w.Nodes() {
-			for _, why := range c.Clean(n) {
+			for _, why := range node.Clean(c.Cluster, n) {
 				t.Errorf("node %s is not clean: %s", n.Name(), why)
 			}
 		}
 		expectNoFailures(t, "end", c.End(false))
-		if c.Count() == 0 {
+		if c.Judge.Tally().Total().Judged() == 0 {
 			t.Error("nothing was checked")
 		}
 		if t.Failed() {

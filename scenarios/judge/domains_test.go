@@ -113,5 +113,5 @@ func TestFormerResolverIsNotTrusted(t *testing.T) {
 	expectNoFailures(t, "without a resolver", c.AfterSettle())
 	restoreLostFlows(w.Node("n1"), withResolver)
 	lookUp(t, w)
-	expectFailure(t, c.rules.Judge.Take(), 8, "n1", "the server is not trusted")
+	expectFailure(t, c.Judge.Take(), 8, "n1", "the server is not trusted")
 }

@@ -108,8 +108,8 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 	}
 
 	planted := parse("planted.go", `package judge
-import ("towtank/agent/tables"; "towtank/sim")
-var _ tables.Tables
+import ("towtank/agent/state"; "towtank/sim")
+var _ state.State
 func _(t sim.Told) bool { return t.Egresses["e"].Spec.FromPool("") }`)
 	found, err := findAgentUses(fset, imports, []*ast.File{planted}, func(string) bool { return true })
 	if err != nil || len(found) != 2 {

@@ -8,6 +8,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -42,11 +43,13 @@ func TestHarmlessCommandExcusesNoLoss(t *testing.T) {
 		plantFlow(t, w.Node("n1"), "table=10,priority=999,ip,nw_dst=172.18.0.101 actions=drop")
 		w.Node("n1").ByHand()
 		got := c.AfterSettle()
-		isOfX := func(r Result) bool { return strings.Contains(r.Detail, "Pod default/x to ext does not arrive") }
+		isOfX := func(r invariant.Result) bool {
+			return strings.Contains(r.Detail, "Pod default/x to ext does not arrive")
+		}
 		if !slices.ContainsFunc(got, isOfX) {
 			t.Errorf("command in %s: got %v", where, got)
 		}
-		if losses := c.rules.TypedCommandLosses(); len(losses) > 0 {
+		if losses := c.TypedCommandLosses(); len(losses) > 0 {
 			t.Errorf("command in %s: got the losses %+v", where, losses)
 		}
 	}
@@ -63,7 +66,7 @@ func TestDrainingPodLosesItsFlow(t *testing.T) {
 		t.Fatal(err)
 	}
 	flow := sim.Flow{From: client, To: addr("10.96.0.53"), Port: 53, Proto: packet.ProtoUDP, SPort: 3000}
-	send := func() []Result {
+	send := func() []invariant.Result {
 		advance(t, w, time.Second)
 		expectNoFailures(t, "settled", c.AfterSettle())
 		r, err := w.Probe(flow)
@@ -108,7 +111,7 @@ func TestFormerEgressIsForgottenAfterAStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	hasEgress := func(v *reference.View) bool { return len(v.Leaves("default/former", false).IPs) > 0 }
-	if c.rules.Cluster.Ever(w.Node(holder), hasEgress) {
+	if c.Cluster.Ever(w.Node(holder), hasEgress) {
 		t.Error("the Pod may still use its former Egress")
 	}
 }

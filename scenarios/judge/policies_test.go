@@ -7,6 +7,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -22,10 +23,10 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {
 
 // worldWithPolicy returns a world with the NetworkPolicy isolation, its Checker, and a list that collects the failures
 // found after each write of an agent.
-func worldWithPolicy(t *testing.T) (*sim.World, *Checker, *[]Result) {
+func worldWithPolicy(t *testing.T) (*sim.World, *Checker, *[]invariant.Result) {
 	t.Helper()
 	w, c := newWorld(t, 1)
-	got := &[]Result{}
+	got := &[]invariant.Result{}
 	w.AfterEffect = func() { *got = append(*got, c.AtStep()...) }
 	apply(t, w, isolation)
 	settle(t, w)
@@ -44,9 +45,9 @@ func deleteFlows(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
 
 const ingressNetworkPolicy = 95
 
-func samplePolicies(c *Checker) []Result {
-	c.rules.Policies.Try(200, nil)
-	return c.rules.Judge.Take()
+func samplePolicies(c *Checker) []invariant.Result {
+	c.Policies.Try(200, nil)
+	return c.Judge.Take()
 }
 
 func TestLeak(t *testing.T) {
@@ -117,7 +118,7 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 		w.AfterEffect = nil
 		apply(t, w, manifests.String())
 		settle(t, w)
-		if states := c.rules.Policies.EarlierStates(n); states < policies {
+		if states := c.Policies.EarlierStates(n); states < policies {
 			t.Fatalf("the node has %d earlier states, want %d", states, policies)
 		}
 		from, _ := w.PodSource("default/x")
@@ -126,7 +127,7 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 			Port:  8080,
 			Proto: netpol.Protocol(packet.ProtoTCP)}
 		return testing.AllocsPerRun(1, func() {
-			if c.rules.Policies.MayAllow(n, netpol.Ingress, x) {
+			if c.Policies.MayAllow(n, netpol.Ingress, x) {
 				t.Error("a state allows what none of the policies does")
 			}
 		})
@@ -137,10 +138,10 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 }
 
 // dryRestartAll simulates a restart of every agent without writing anything, and returns the failures.
-func dryRestartAll(w *sim.World, c *Checker) []Result {
+func dryRestartAll(w *sim.World, c *Checker) []invariant.Result {
 	w.Node("n1").ByHand()
-	c.rules.Nodes.AfterSettle(len(w.Nodes()))
-	return c.rules.Judge.Take()
+	c.Nodes.AfterSettle(len(w.Nodes()))
+	return c.Judge.Take()
 }
 
 // The test simulates an agent that has lost an event. Its tables agree with its flows, so only a dry restart from the

@@ -22,11 +22,11 @@ func TestReadyWithoutForwarding(t *testing.T) {
 		if err := w.Watch(n, "hold", []kube.Kind{kube.KindEgress}, 0); err != nil {
 			t.Fatal(err)
 		}
-		check := func() []Result {
+		check := func() []invariant.Result {
 			for range 20 {
-				c.rules.Nodes.CheckHealth(n, true)
+				c.Nodes.CheckHealth(n, true)
 			}
-			return c.rules.Judge.Take()
+			return c.Judge.Take()
 		}
 		expectNoFailures(t, "with a held watch", check())
 		deleteFlows(n, table, isTableMiss)
@@ -46,10 +46,10 @@ func TestWrongStatus(t *testing.T) {
 	// The agent's real CNI STATUS must pass the check, and the opposite status, planted, must fail it.
 	expectWrongStatus := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
-		c.rules.Nodes.CheckHealth(n, true)
-		expectNoFailures(t, want, c.rules.Judge.Take())
+		c.Nodes.CheckHealth(n, true)
+		expectNoFailures(t, want, c.Judge.Take())
 		j := &invariant.Judge{}
-		j.Record(&invariant.Rule{Number: 10}, c.rules.Nodes.JudgeStatus(n, planted))
+		j.Record(&invariant.Rule{Number: 10}, c.Nodes.JudgeStatus(n, planted))
 		expectFailure(t, j.Take(), 10, n.Name(), want)
 	}
 	both := func(do func(*sim.Node, string) error, op string) {
@@ -102,11 +102,11 @@ func TestOtherNamespaceTakesAddress(t *testing.T) {
 ---
 {apiVersion: v1, kind: Service, metadata: {name: thief, namespace: tenant}, spec: {ports: [{port: 80}]}}`)
 	settle(t, w)
-	check := func() []Result {
+	check := func() []invariant.Result {
 		for range 20 {
-			c.rules.Connections.CheckTenants()
+			c.Connections.CheckTenants()
 		}
-		return c.rules.Judge.Take()
+		return c.Judge.Take()
 	}
 	expectNoFailures(t, "with a harmless tenant", check())
 	services := w.Node("n1").Told().Services

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"towtank/datapath/modes"
+	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
@@ -23,15 +25,23 @@ var (
 
 // soakOptionsByName lists the cluster configurations in which TestSoak checks the invariants.
 var soakOptionsByName = map[string]sim.Options{
-	"plain":   {},
-	"dual":    {V4: true, V6: true},
-	"v6":      {V6: true},
-	"noEncap": {Traffic: "noEncap"},
-	"hybrid":  {Traffic: "hybrid"},
-	"vxlan":   {Tunnel: "vxlan"},
-	"few":     {MaxEgressIPsPerNode: 1},
-	"noProxy": {NoProxyAll: true},
-	"dsr":     {LoadBalancerMode: "dsr"},
+	"plain":   optionsWith(func(*sim.Options) {}),
+	"dual":    optionsWith(func(o *sim.Options) { o.V6 = true }),
+	"v6":      optionsWith(func(o *sim.Options) { o.V4, o.V6 = false, true }),
+	"noEncap": optionsWith(func(o *sim.Options) { o.TrafficMode = "noEncap" }),
+	"hybrid":  optionsWith(func(o *sim.Options) { o.TrafficMode = "hybrid" }),
+	"vxlan":   optionsWith(func(o *sim.Options) { o.TunnelType = "vxlan" }),
+	"few":     optionsWith(func(o *sim.Options) { o.MaxEgressIPsPerNode = 1 }),
+	"noProxy": optionsWith(func(o *sim.Options) { o.ProxyAll = false }),
+	"dsr":     optionsWith(func(o *sim.Options) { o.LoadBalancerMode = "dsr" }),
+}
+
+// optionsWith returns the default options on the userspace datapath, after the given change.
+func optionsWith(change func(*sim.Options)) sim.Options {
+	o := sim.DefaultOptions(0)
+	o.Datapath = modes.UserspaceDatapath
+	change(&o)
+	return o
 }
 
 const soakObjects = `
@@ -88,7 +98,7 @@ func newSoak(t *testing.T, o sim.Options, seed, variety uint64) *soak {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &soak{t: t, w: w, c: New(w), rng: rand.New(rand.NewPCG(seed, variety))}
+	s := &soak{t: t, w: w, c: New(w, &invariant.Judge{}), rng: rand.New(rand.NewPCG(seed, variety))}
 	w.AfterEffect = func() { s.report("after an effect", s.c.AtStep()) }
 	for _, n := range []string{"n1", "n2", "n3"} {
 		if _, err := w.AddNode(n); err != nil {
@@ -113,7 +123,7 @@ func newSoak(t *testing.T, o sim.Options, seed, variety uint64) *soak {
 	return s
 }
 
-func (s *soak) report(when string, got []Result) {
+func (s *soak) report(when string, got []invariant.Result) {
 	for _, r := range got {
 		s.t.Errorf("%s: %s\n  after: %v", when, r, s.recentActions())
 	}

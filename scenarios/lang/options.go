@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"towtank/agent/config"
 	agentsettings "towtank/agent/config/settings"
@@ -14,36 +13,10 @@ import (
 
 // Options are the settings of the cluster and its agents.
 type Options struct {
-	config.SharedSettings
+	config.Settings
 
 	// IP is v4, v6 or dual.
 	IP string
-	// Traffic is encap, noEncap or hybrid; Tunnel is geneve or vxlan.
-	Traffic, Tunnel string
-	// ProxyAll makes agents serve NodePorts and external IPs. ProxyLoadBalancerIPs does the same for load balancer IPs.
-	ProxyAll, ProxyLoadBalancerIPs bool
-	// MaxEgressIPsPerNode is 0 to 8191.
-	MaxEgressIPsPerNode int
-	// NoFailback stands for failback=false, and StrictEgress for strictEgress=true.
-	NoFailback, StrictEgress bool
-	// HostRulesFirst applies the rules of a node's own chain FORWARD to Pod traffic.
-	HostRulesFirst bool
-	// FastPath and UntrackedGossip are the agent settings of these names.
-	FastPath, UntrackedGossip bool
-	// TransportInterface is the agent setting: eth0, or empty. With it, the InternalIPs are on another network card.
-	TransportInterface string
-	// NoSNAT is the agent setting. With it, external hosts have routes to the Pod CIDRs.
-	NoSNAT bool
-	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
-	NoLeaveOnStop, NoTuneConntrack bool
-	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
-	SkipServices []string
-	// LoadBalancerMode is nat or dsr.
-	LoadBalancerMode string
-	// NodePortAddresses are the networks whose node addresses serve node ports; empty: all.
-	NodePortAddresses []netip.Prefix
-	// ExceptCIDRs are destinations that Pods reach with their node's address, whatever their Egress.
-	ExceptCIDRs []netip.Prefix
 	// OnLink lists networks, in addition to the node subnet, that all machines treat as directly connected.
 	OnLink []netip.Prefix
 	// PodCIDRSize is the length of the nodes' IPv4 Pod networks, 24 to 30.
@@ -53,39 +26,8 @@ type Options struct {
 	NICs int
 	// Functions is the number of SR-IOV virtual functions on an additional card of each node.
 	Functions int
-	// ServiceCIDRs has one network of each family.
-	ServiceCIDRs []netip.Prefix
 	// NodePorts are the first and the last node port that a Service may ask for; zero: 30000 to 32767.
 	NodePorts [2]uint16
-	// Membership is local or egressgroup.
-	Membership string
-	// NetworkPolicy is enforce, audit or off.
-	NetworkPolicy string
-	// FlowLog is dropped or all; empty stands for off. With all, the nodes always record allowed connections.
-	FlowLog string
-	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
-	Encryption string
-	// ClusterCIDRs is the agents' clusterCIDRs setting. If it is empty, nodes that require encryption use the network
-	// that contains the Pod CIDRs.
-	ClusterCIDRs []netip.Prefix
-	// Resolvers lists the DNS servers, as NS/NAME or address, that are trusted for rules with domain names. The default
-	// is kube-system/kube-dns.
-	Resolvers []string
-	// MinDomainTTL is the minimum time for which a DNS answer stays valid for those rules. 0 means one minute.
-	MinDomainTTL time.Duration
-	// ResolveNames makes agents resolve the exact domain names in rules themselves.
-	ResolveNames bool
-	// MemberTimeout is how long an agent may be unreachable before its node is treated as dead. MemberRejoin is how
-	// often agents retry dead peers. AuditEvery is how often agents compare the whole node with the desired state.
-	MemberTimeout, MemberRejoin, AuditEvery time.Duration
-	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
-	// forwards. It has no effect unless it is longer than MemberTimeout.
-	AgentGrace time.Duration
-	// RecordsPerSecond limits the allowed connections that a node records, and DomainRepliesPerSecond the DNS replies
-	// that it reads for one Pod. 0 means the agent's default.
-	RecordsPerSecond, DomainRepliesPerSecond int
-	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
-	WatchByNamespace bool
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
 	// features of the newest version.
 	OpenVSwitch string
@@ -99,21 +41,12 @@ type Options struct {
 
 // DefaultOptions returns the options of a file that sets none.
 func DefaultOptions() Options {
-	o := Options{IP: "v4", PodCIDRSize: 24, NICs: 1}
-	agentsettings.Copy(&o, agentsettings.TankDefaults())
-	o.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")}
-	// These fields are documented to be zero unless the file sets them.
-	o.FlowLog = ""
-	o.Encryption = ""
-	o.MinDomainTTL = 0
-	o.RecordsPerSecond = 0
-	o.DomainRepliesPerSecond = 0
-	return o
+	return Options{Settings: agentsettings.TankDefaults(), IP: "v4", PodCIDRSize: 24, NICs: 1}
 }
 
 // needsKernel reports whether the userspace datapath of the backend cannot stand in for the kernel's.
 func (o Options) needsKernel(backend string) bool {
-	return o.Encryption != "" && o.Encryption != config.EncryptionOff && fixedDatapaths[backend] == Userspace
+	return o.Encrypts() && fixedDatapaths[backend] == Userspace
 }
 
 // IPv4 reports whether the cluster has IPv4.

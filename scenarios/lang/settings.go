@@ -14,7 +14,6 @@ import (
 // settingParts returns a part for each of the agents' settings, and one more for a setting's second name. The parts of
 // retired settings accept any value, and store nothing.
 func (o *Options) settingParts() []part {
-	fields := agentsettings.Fields(o)
 	var parts []part
 	for i := range agentsettings.Table {
 		s := &agentsettings.Table[i]
@@ -22,7 +21,7 @@ func (o *Options) settingParts() []part {
 			parts = append(parts, unsimulatedSetting(s.Name))
 			continue
 		}
-		p := settingPart(s, fields[s.Name])
+		p := settingPart(s, s.Field(&o.Settings))
 		parts = append(parts, p)
 		if s.Option != "" {
 			p.name = s.Option
@@ -37,11 +36,11 @@ func (o *Options) settingParts() []part {
 	return parts
 }
 
-// settingPart returns the part that reads and writes the setting s in the field f of Options.
-func settingPart(s *agentsettings.Setting, f agentsettings.Field) part {
-	switch v := f.Pointer().(type) {
+// settingPart returns the part that reads and writes the setting s at the address value.
+func settingPart(s *agentsettings.Setting, value any) part {
+	switch v := value.(type) {
 	case *bool:
-		return boolChoice(s.Name, v, !f.Negated, "true", "false")
+		return boolChoice(s.Name, v, true, "true", "false")
 	case *int:
 		return number(s.Name, v, s.Type.Min, s.Type.Max)
 	case *time.Duration:

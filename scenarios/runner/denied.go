@@ -4,18 +4,17 @@ import (
 	"slices"
 
 	"towtank/scenarios/judge/explain"
-	"towtank/scenarios/judge/reason"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
 // denial evaluates the network policies in the Kubernetes API for the connection f. It sends no packets.
-func (r *Runner) denial(from lang.Address, to lang.Target, f Flow) (d reason.Denial) {
+func (r *Runner) denial(from lang.Address, to lang.Target, f Flow) (d explain.Denial) {
 	x := r.connectionOf(from, to, f, nil)
 	r.tank.API(func(k *kube.Cluster) {
 		c := explain.Cluster{Objects: k, NetworkPolicy: r.fileOpts.NetworkPolicy}
-		d = reason.Denial(c.Denial(x, r.domains.received.Maybe))
+		d = c.Denial(x, r.domains.received.Maybe)
 	})
 	return d
 }

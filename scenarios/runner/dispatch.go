@@ -12,7 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -145,8 +145,8 @@ func (r *Runner) validateStep(st lang.Step) error {
 		}
 		return r.checkUnused(t.IPs, t.Node.Name)
 	case lang.Nodes:
-		if o := r.fileOpts; o.NoSNAT && config.Traffic(o.Traffic) == config.Encap {
-			return callErrorf("the option noSNAT needs traffic=noEncap or hybrid, found %s", o.Traffic)
+		if o := r.fileOpts; o.NoSNAT && o.TrafficMode == config.Encap {
+			return callErrorf("the option noSNAT needs traffic=noEncap or hybrid, found %s", o.TrafficMode)
 		}
 	case lang.NodeSetting:
 		isSet := map[string]bool{
@@ -184,7 +184,7 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
 			a := n.Addr(ip.Is6())
-			isNoEncap := config.Traffic(r.fileOpts.Traffic) == config.NoEncap
+			isNoEncap := r.fileOpts.TrafficMode == config.NoEncap
 			if isNoEncap && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
 				return callErrorf("ip: found %s, allowed with traffic=noEncap: an address in %s, the subnet of node %s",
 					ip, sim.Subnet(a), n.Name)
@@ -317,7 +317,7 @@ func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 			err = fmt.Errorf("not settled within %s: %w", t.Within, err)
 		}
 		r.tank.API(func(k *kube.Cluster) {
-			s.Why = strings.Join((&reason.Cluster{Objects: k}).NotStarted(), ". ")
+			s.Why = strings.Join((&explain.Cluster{Objects: k}).NotStarted(), ". ")
 		})
 	case lang.Advance:
 		err = r.advance(t, s)

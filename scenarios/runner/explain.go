@@ -11,8 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/config/settings"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
@@ -65,9 +63,10 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 	lacksKubeProxy := !x.Answered && !endsAtDeadMachine && r.lacksKubeProxy()
 	var why failure.Reason
 	r.tank.API(func(k *kube.Cluster) {
-		c := explain.Cluster{Objects: k, LacksKubeProxy: lacksKubeProxy}
-		settings.Copy(&c, &r.fileOpts)
-		why = c.WhyWithNames(x, r.domains.received.Maybe)
+		c := explain.Cluster{
+			Settings: r.fileOpts.Settings, Objects: k, LacksKubeProxy: lacksKubeProxy, Names: r.domains.received.Maybe,
+		}
+		why = c.Why(x)
 	})
 	return r.addUnsettledNote(why)
 }
@@ -82,7 +81,7 @@ func (r *Runner) noteUnserved(s *Step, from lang.Address, to lang.Target, f Flow
 	var why failure.Reason
 	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyUnserved(x) })
 	if why.Found() && r.lacksKubeProxy() {
-		private.Of(s).Unserved = why
+		s.Unserved = why
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/judge/failure"
 	"towtank/sim"
@@ -35,7 +34,7 @@ func (r *Runner) graceNote(eg *v1beta1.Egress) string {
 
 // describeHolders returns the nodes that have the address ip. In the simulator, it adds the faults of all nodes.
 func (r *Runner) describeHolders(ip netip.Addr) explain.Held {
-	held := explain.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback, Faults: map[string]string{}}
+	held := explain.Held{IP: ip, By: r.tank.Holders(ip), Failback: r.fileOpts.Failback, Faults: map[string]string{}}
 	tank, isSimulated := r.tank.(simulator)
 	if !isSimulated {
 		return held
@@ -62,7 +61,7 @@ func graceOf(w *sim.World, holder string, ip netip.Addr) time.Duration {
 		if !n.AgentRuns() {
 			continue
 		}
-		members := private.Of(n).Members()
+		members := n.Members()
 		isClaimed := slices.ContainsFunc(members.Claims, func(c boundary.Claim) bool { return c.IP == ip })
 		if isClaimed && slices.Contains(members.Forwarding, holder) {
 			return w.Options().AgentGrace

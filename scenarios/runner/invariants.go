@@ -4,8 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/lib/private"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 )
 
 // maxInvariantReports is the maximum number of failures that are reported for one invariant in one round of checks.
@@ -30,7 +29,7 @@ func (r *Runner) checkLiveness() {
 
 // reportInvariants passes the results of invariant checks to the Observer, and counts the failures. It omits failures
 // that were already reported. One call reports at most maxInvariantReports failures of each invariant.
-func (r *Runner) reportInvariants(results []judge.Result) {
+func (r *Runner) reportInvariants(results []invariant.Result) {
 	countByID := map[int]int{}
 	for _, c := range results {
 		if !c.OK {
@@ -47,10 +46,10 @@ func (r *Runner) reportInvariants(results []judge.Result) {
 		}
 		r.tank.Note("invariant", c.Detail)
 		i := Invariant{ID: c.ID, Node: c.Node, After: r.line, OK: c.OK, Detail: c.Detail, Want: c.Want}
-		*private.Of(&i) = *private.Of(&c)
+		i.Symptom = c.Symptom
 		if tank, ok := r.tank.(simulator); ok && c.Flow != nil {
 			_, i.Trace, _ = tank.peek(*c.Flow) // on an error, report the failure without a trace
-			if report := private.Of(&r.opts).ViolatedBy; report != nil {
+			if report := r.opts.ViolatedBy; report != nil {
 				if probe, ok := tank.asProbe(*c.Flow); ok {
 					report(probe)
 				}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -50,7 +50,7 @@ func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addr
 
 // Denial evaluates the network policies in the Kubernetes API for the connection of probe p. The result describes
 // whether they deny the connection. Denial sends no packets.
-func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
+func (l *Live) Denial(p lang.Probe) (d explain.Denial, err error) {
 	f, err := l.r.flow(p.From, p.To, p.Flow)
 	if err != nil {
 		return d, err

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"towtank/lib/manifest"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -23,7 +22,7 @@ func (r *Runner) applyFile(in *lang.Instance, t lang.Apply, s *Step) error {
 	parts := manifest.Parts(t.File, data)
 	results, err := r.writeParts(parts, func(k *kube.Cluster, p manifest.Part) ([]kube.Result, error) {
 		if t.Expect != nil && t.Expect.Fail {
-			return private.Of(k).ApplyWithWebhooks(p.Data, p.Name)
+			return k.ApplyWithWebhooks(p.Data, p.Name)
 		}
 		return k.Apply(p.Data, p.Name)
 	})

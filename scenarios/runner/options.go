@@ -6,8 +6,6 @@ import (
 	"io"
 	"time"
 
-	"towtank/lib/private"
-	"towtank/scenarios/judge"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -67,16 +65,8 @@ type Options struct {
 	// NewTank, if set, creates the backend to use instead of the simulator, for example real nodes. The fields that
 	// configure the simulator are then ignored. The backend must call onViolation when it detects a violated invariant.
 	// The Runner then reports the violation with the current step.
-	NewTank func(o lang.Options, onViolation func([]judge.Result)) (Tank, error)
+	NewTank func(o lang.Options, onViolation func([]invariant.Result)) (Tank, error)
 
-	//lint:ignore U1000 private.Of uses it
-	optionsPart
-}
-
-type optionsPart = private.Part[shrinkerOptions]
-
-// shrinkerOptions are the Options with which package fuzz runs the candidates for a smaller scenario.
-type shrinkerOptions struct {
 	// AskModel sets failure.Reason.Opinion in each failed step.
 	AskModel bool
 	// SurviveInvalidSteps treats an invalid step as a failed one, so that one run finds all of them.

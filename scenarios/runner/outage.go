@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/outage"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -30,7 +29,7 @@ func (r *Runner) noteChangeInStreams(step lang.Step, s *Step, began time.Duratio
 		return
 	}
 	if simulated, isSimulated := r.tank.(simulator); isSimulated {
-		private.Of(simulated.World).SampleNodes()
+		simulated.World.SampleNodes()
 	}
 	text := s.Text
 	if patch, isPatch := step.(lang.Patch); isPatch { // its JSON would hide the cause that follows
@@ -50,7 +49,7 @@ func (r *Runner) explainOutagesOf(x *trackedStream, stream simStream) {
 		return
 	}
 	x.whyByOutage = map[time.Duration]string{}
-	private.Of(stream.Stream).OnOutage = func() {
+	stream.Stream.OnOutage = func() {
 		if len(x.whyByOutage) >= maxListedGaps {
 			return
 		}
@@ -70,7 +69,7 @@ func (x *trackedStream) gaps(results []sim.Result) []outage.Gap {
 		gaps = stream.result.Gaps()
 	case simStream:
 		var worst []sim.Result
-		for _, sample := range private.Of(stream.Stream).Worst {
+		for _, sample := range stream.Stream.Worst {
 			worst = append(worst, sample.Result)
 		}
 		gaps = outage.Find(worst, x.lasted)

@@ -11,7 +11,7 @@ import (
 	"towtank/agent/observe/flowrecord"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant/records"
 	"towtank/scenarios/lang"
 )
 
@@ -63,7 +63,7 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 			return err
 		}
 		entries, err := tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
-		for _, why := range judge.AgainstConntrack(p.Records, entries, p.Now.Add(-minConntrackLifetime)) {
+		for _, why := range records.AgainstConntrack(p.Records, entries, p.Now.Add(-minConntrackLifetime)) {
 			s.fail("%s: %s", node, why)
 		}
 		return err

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
@@ -54,16 +53,14 @@ type Step struct {
 	// The Observer then receives the step a second time.
 	NoSubject string
 
-	//lint:ignore U1000 private.Of uses it
-	stepPart
+	failure.Details
 }
 
-type stepPart = private.Part[failure.Details]
 
 // setReason records why the step had an unexpected result.
 func (s *Step) setReason(why failure.Reason) {
 	s.Why = why.Text
-	private.Of(s).Reason = why
+	s.Reason = why
 }
 
 // Got holds the values that a step observed. The --json flag prints it.
@@ -180,11 +177,10 @@ type Invariant struct {
 	// Want is the reference model's expectation for the failed probe, in scenario syntax. It is "" if no probe failed.
 	Want string
 
-	//lint:ignore U1000 private.Of uses it
-	invariantPart
+	// Symptom tells this violation from others of the same invariant.
+	Symptom invariant.Symptom
 }
 
-type invariantPart = private.Part[invariant.Symptom]
 
 // End is the overall result of running one scenario file.
 type End struct {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"towtank/lib/escape"
-	"towtank/lib/private"
 	"towtank/scenarios/lang"
 )
 
@@ -285,11 +284,11 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		s.skip(skipped.why)
 		err = nil
 	}
-	if s.Outcome == Fail && private.Of(&r.opts).AskModel {
-		private.Of(&s).Reason.Opinion = r.opinionOf(in.Step)
+	if s.Outcome == Fail && r.opts.AskModel {
+		s.Reason.Opinion = r.opinionOf(in.Step)
 	}
 	var invalid invalidStepError
-	if errors.As(err, &invalid) && r.tank != nil && private.Of(&r.opts).SurviveInvalidSteps {
+	if errors.As(err, &invalid) && r.tank != nil && r.opts.SurviveInvalidSteps {
 		s.fail("%v", invalid)
 		err = nil
 	}

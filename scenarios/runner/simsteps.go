@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kubelet"
@@ -51,11 +50,11 @@ var simulatorSteps = NewSteps(
 
 	Does(func(s simulator, t lang.Agent) error { return s.AgentOp(s.node(t.Node.Name), t.Op) }),
 	Does(func(s simulator, t lang.Protocol) error {
-		return private.Of(s.World).RestartAtLevel(s.node(t.Node.Name), t.Level)
+		return s.World.RestartAtLevel(s.node(t.Node.Name), t.Level)
 	}),
 	Does(func(s simulator, t lang.Encryption) error { return s.SetEncryption(s.node(t.Node.Name), t.Mode) }),
 	Does(func(s simulator, t lang.NodeSetting) error {
-		private.Of(s.node(t.Node.Name)).SwitchSetting(t.Name, t.State == "on")
+		s.node(t.Node.Name).SwitchSetting(t.Name, t.State == "on")
 		return nil
 	}),
 	Does(func(s simulator, t lang.OVS) error { return s.OVSOp(s.node(t.Node.Name), t.Op) }),
@@ -66,7 +65,7 @@ var simulatorSteps = NewSteps(
 	Does(func(s simulator, t lang.NodeUp) error {
 		n := s.node(t.Node.Name)
 		if t.LostDELs {
-			private.Of(n).LoseSandboxes()
+			n.LoseSandboxes()
 		}
 		return s.NodeUp(n, t.IPs)
 	}),
@@ -123,12 +122,12 @@ func (s simulator) nodes(t lang.Nodes) error {
 
 func (s simulator) network(t lang.Network) error {
 	if t.Gateway.IsValid() {
-		return private.Of(s.World).AddGateway(t.Name, netip.PrefixFrom(t.Gateway, t.CIDR.Bits()), t.VLAN)
+		return s.World.AddGateway(t.Name, netip.PrefixFrom(t.Gateway, t.CIDR.Bits()), t.VLAN)
 	}
 	if t.VLAN != 0 {
 		return s.AddNetwork(t.Name, t.CIDR, t.VLAN)
 	}
-	return private.Of(s.World).AddSeparateNetwork(underlay.Network{
+	return s.World.AddSeparateNetwork(underlay.Network{
 		Name: t.Name, CIDR: t.CIDR.Masked(), Nodes: t.NodeNames(), DefaultRoute: t.DefaultRoute,
 	})
 }

@@ -6,14 +6,12 @@ import (
 	"net/netip"
 	"time"
 
-	"towtank/agent/config/settings"
 	"towtank/agent/inspect"
 	"towtank/datapath/modes"
 	"towtank/scenarios/judge"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/invariant/node"
-	rules "towtank/scenarios/judge/invariant/simulator"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/effects"
@@ -23,14 +21,14 @@ import (
 
 // newSimulator creates the default backend, which is a simulated world. Unless Options.NoInvariants is set, it also
 // creates an invariant checker. That checker calls onViolation with the violations that occur during a step.
-func (r *Runner) newSimulator(o lang.Options, onViolation func([]judge.Result)) (Tank, error) {
+func (r *Runner) newSimulator(o lang.Options, onViolation func([]invariant.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
 		return nil, err
 	}
-	var c *rules.Checker
+	var c *judge.Checker
 	if !r.opts.NoInvariants {
-		c = rules.New(w, cmp.Or(r.opts.Judge, &invariant.Judge{}))
+		c = judge.New(w, cmp.Or(r.opts.Judge, &invariant.Judge{}))
 		c.Connections.Thorough = r.opts.CheckProbes
 		w.AfterEffect = func() { onViolation(c.AtStep()) }
 	}
@@ -42,6 +40,7 @@ func (r *Runner) newSimulator(o lang.Options, onViolation func([]judge.Result)) 
 
 func worldOptions(o lang.Options, run Options) sim.Options {
 	world := sim.Options{
+		Settings:          o.Settings,
 		Seed:              run.Seed,
 		V4:                o.IPv4(),
 		V6:                o.IPv6(),
@@ -62,10 +61,6 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	if o.Datapath == lang.Kernel {
 		world.Datapath = modes.KernelDatapath
 	}
-	settings.Copy(&world, &o)
-	if o.MaxEgressIPsPerNode == 0 {
-		world.MaxEgressIPsPerNode = -1 // in sim.Options, 0 selects the default
-	}
 	return world
 }
 
@@ -73,7 +68,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 // here.
 type simulator struct {
 	*sim.World
-	checker *rules.Checker // nil with Options.NoInvariants
+	checker *judge.Checker // nil with Options.NoInvariants
 }
 
 // machineOf returns a Machine with the given name. It calls the function addr once for IPv4 and once for IPv6, and
@@ -96,14 +91,14 @@ func (s simulator) Invariants() Invariants { return simInvariants{s} }
 // nothing. Clean still runs, because an expect-clean step requests that check explicitly.
 type simInvariants struct{ s simulator }
 
-func (i simInvariants) AfterSettle() []judge.Result {
+func (i simInvariants) AfterSettle() []invariant.Result {
 	if i.s.checker == nil {
 		return nil
 	}
 	return i.s.checker.AfterSettle()
 }
 
-func (i simInvariants) End(keep bool) []judge.Result {
+func (i simInvariants) End(keep bool) []invariant.Result {
 	if i.s.checker == nil {
 		return nil
 	}
@@ -114,7 +109,7 @@ func (i simInvariants) Clean(name string) []string {
 	return node.Clean(history.New(i.s.World), i.s.node(name))
 }
 
-func (i simInvariants) Probed(f Flow, r sim.Result) []judge.Result {
+func (i simInvariants) Probed(f Flow, r sim.Result) []invariant.Result {
 	flow, err := i.s.flow(f)
 	if err != nil || i.s.checker == nil { // the flow's sender may no longer exist
 		return nil

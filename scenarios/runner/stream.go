@@ -8,7 +8,6 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -109,12 +108,10 @@ func (r *Runner) explainLoss(x *trackedStream, s *Step) {
 	s.setReason(x.loss.reason)
 	s.Trace = x.loss.Way
 	res := x.loss.Result
-	if stream, simulated := x.Stream.(simStream); simulated && len(s.Trace) == 0 {
-		if traced := private.Of(stream.Stream); len(traced.LossTrace) > 0 {
-			s.setReason(failure.StreamLoss.Of().Textf("the stream's open connection lost packets"))
-			s.Trace = r.tank.(simulator).traceLines(traced.LossTrace)
-			res = traced.Loss
-		}
+	if stream, simulated := x.Stream.(simStream); simulated && len(s.Trace) == 0 && len(stream.LossTrace) > 0 {
+		s.setReason(failure.StreamLoss.Of().Textf("the stream's open connection lost packets"))
+		s.Trace = r.tank.(simulator).traceLines(stream.LossTrace)
+		res = stream.Loss
 	}
 	r.reportFailedPacket(x.step.From, x.step.To, res, s)
 }
@@ -154,11 +151,11 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 	}
 	s.Got.Lost = lost
 	if lost > 0 {
-		private.Of(s).FirstLoss = x.began + first
-		private.Of(s).LastLoss = x.began + last
+		s.FirstLoss = x.began + first
+		s.LastLoss = x.began + last
 	}
 	gaps := x.gaps(results)
-	private.Of(s).Gaps = shifted(gaps, x.began)
+	s.Gaps = shifted(gaps, x.began)
 	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
 		s.Got.Cause = results[0].Cause
 		s.Got.Note = results[0].Note

@@ -10,7 +10,6 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -219,7 +218,7 @@ func (r *Runner) checkApplied(st lang.Apply, data []byte, results []kube.Result,
 	}
 	x.rejected = append(x.rejected, data)
 	var unreadable error
-	r.tank.API(func(k *kube.Cluster) { unreadable = private.Of(k).CheckReadable(data, st.File) })
+	r.tank.API(func(k *kube.Cluster) { unreadable = k.CheckReadable(data, st.File) })
 	if st.Expect.Text == "" && (unreadable != nil || apierrors.IsNotFound(err)) {
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		x.Lacks(subject.OtherError.Textf("the object was rejected before its values were validated (%s)", first))

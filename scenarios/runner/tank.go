@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
-	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -85,14 +85,14 @@ type Report struct {
 // Invariants checks the rules that apply to every scenario, in addition to the expectations in the file. Its methods
 // return only failures.
 type Invariants interface {
-	AfterSettle() []judge.Result
+	AfterSettle() []invariant.Result
 	// End runs the checks at the end of a file. It ends all faults, deletes the workloads and the network objects, and
 	// checks that nothing is left on the nodes. If keep is true, it skips this cleanup.
-	End(keep bool) []judge.Result
+	End(keep bool) []invariant.Result
 	// Clean returns the problems that make expect-clean fail on node.
 	Clean(node string) []string
 	// Probed compares the result of a probe that has no expectation with the reference model.
-	Probed(f Flow, r sim.Result) []judge.Result
+	Probed(f Flow, r sim.Result) []invariant.Result
 }
 
 // Machine is a sender or receiver of traffic: a node, an external host or a Pod.

@@ -11,16 +11,17 @@ import (
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent"
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/boundary/routerprobe"
 	"towtank/agent/config"
-	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/sim/schedule"
 )
 
@@ -33,27 +34,31 @@ type Node struct {
 	Switch, Host []datapath.Object
 	// Facts calls handle with the events for the node's ports, links and addresses.
 	Facts func(handle func(any))
-	// Tables holds the Kubernetes objects and members that the agent receives. Only its exported fields and the result
-	// of its method Members are read.
-	Tables *tables.Tables
-	// ClusterPolicies and Peers are further objects that the agent receives, by key. For Peers, see
-	// boundary.KindPeerPod.
-	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
-	Peers           map[string]*corev1.Pod
+	// Objects and Members are what the agent receives from the API server and by gossip.
+	Objects Objects
+	Members boundary.MembersEvent
 
-	//lint:ignore U1000 private.Of uses it
-	nodePart
-}
-
-type nodePart = private.Part[privateNode]
-
-// privateNode has the fields of a Node that only the simulator sets, with private.Of.
-type privateNode struct {
 	// Late, if set, is the kind of the watch that syncs last, once the agent has finished all work that does not need
 	// that watch.
 	Late string
 	// ProbeRouter, if set, returns the results of the agent's probes of a router.
 	ProbeRouter func(routerprobe.NextHop) []routerprobe.Result
+}
+
+// Objects has Kubernetes objects by namespace/name, or by name if they are cluster-scoped.
+type Objects struct {
+	Services        map[string]*corev1.Service
+	Slices          map[string]*discoveryv1.EndpointSlice
+	Nodes           map[string]*corev1.Node
+	Pods            map[string]*corev1.Pod // only the Pods of the agent's node
+	Peers           map[string]*corev1.Pod // see boundary.KindPeerPod
+	Namespaces      map[string]*corev1.Namespace
+	Egresses        map[string]*v1beta1.Egress
+	EgressGroups    map[string]*v1beta1.EgressGroup
+	Pools           map[string]*v1beta1.ExternalIPPool
+	IPPools         map[string]*v1beta1.IPPool
+	NetworkPolicies map[string]*networkingv1.NetworkPolicy
+	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 }
 
 // Restart returns the datapath operations that an agent would apply if it started on node n now. There are none if the
@@ -63,7 +68,7 @@ func Restart(n Node) ([]datapath.Op, error) {
 	var loop *agent.Loop
 	peers := func(on bool) {
 		if on {
-			d.later(func() { sendObjects(n.Peers, boundary.KindPeerPod, loop.Handle) })
+			d.later(func() { sendObjects(n.Objects.Peers, boundary.KindPeerPod, loop.Handle) })
 		}
 	}
 	seams := agent.Seams{
@@ -71,8 +76,8 @@ func Restart(n Node) ([]datapath.Op, error) {
 		Clock: dryClock{n.Now}, WatchPeers: peers,
 		Post: d.later, Log: logr.Discard(), Claim: func([]boundary.Claim) {},
 	}
-	if private.Of(&n).ProbeRouter != nil {
-		private.Of(&seams).WatchRouter = d.watchRouter
+	if n.ProbeRouter != nil {
+		seams.WatchRouter = d.watchRouter
 	}
 	loop, err := agent.New(n.Config, seams)
 	if err != nil {
@@ -82,14 +87,13 @@ func Restart(n Node) ([]datapath.Op, error) {
 	n.Facts(loop.Handle)
 	var lateEvents []any
 	handle := func(ev any) {
-		if late := private.Of(&n).Late; late != "" && kindOf(ev) == late {
+		if late := n.Late; late != "" && kindOf(ev) == late {
 			lateEvents = append(lateEvents, ev)
 		} else {
 			loop.Handle(ev)
 		}
 	}
-	sendTables(n.Tables, handle)
-	sendObjects(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, handle)
+	n.sendInputs(handle)
 	if err := d.drain(); err != nil {
 		return nil, err
 	}
@@ -113,18 +117,12 @@ func kindOf(ev any) string {
 	return ""
 }
 
-// sendTables passes the Kubernetes objects and gossip members in t to the function handle, as the events that a
+// sendInputs passes the Kubernetes objects and the gossip members to the function handle, as the events that a
 // starting agent receives.
-func sendTables(t *tables.Tables, handle func(any)) {
+func (n Node) sendInputs(handle func(any)) {
+	t := n.Objects
 	sendObjects(t.Services, boundary.KindService, handle)
-	slicesByKey := map[string]runtime.Object{}
-	//determinism:ignore a slice is in the map of one Service, so that its key comes once
-	for _, m := range t.Slices {
-		for k, s := range m {
-			slicesByKey[k] = s
-		}
-	}
-	sendObjects(slicesByKey, boundary.KindEndpointSlice, handle)
+	sendObjects(t.Slices, boundary.KindEndpointSlice, handle)
 	sendObjects(t.Nodes, boundary.KindNode, handle)
 	sendObjects(t.Pods, boundary.KindPod, handle)
 	sendObjects(t.Namespaces, boundary.KindNamespace, handle)
@@ -132,10 +130,11 @@ func sendTables(t *tables.Tables, handle func(any)) {
 	sendObjects(t.Pools, boundary.KindExternalIPPool, handle)
 	sendObjects(t.IPPools, boundary.KindIPPool, handle)
 	sendObjects(t.NetworkPolicies, boundary.KindNetworkPolicy, handle)
-	if t.Cfg.ByGroup() {
+	if n.Config.ByGroup() {
 		sendObjects(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}
-	handle(t.Members())
+	handle(n.Members)
+	sendObjects(t.ClusterPolicies, boundary.KindClusterNetworkPolicy, handle)
 }
 
 // sendObjects calls handle with an ObjectEvent for each object in m, sorted by key, and then with the SyncedEvent for
@@ -168,7 +167,7 @@ func (d *drySwitch) watchRouter(hop routerprobe.NextHop, _ time.Duration, report
 	isStopped := false
 	d.later(func() {
 		if !isStopped {
-			for _, result := range private.Of(&d.Node).ProbeRouter(hop) {
+			for _, result := range d.Node.ProbeRouter(hop) {
 				report(result)
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )
@@ -35,8 +34,6 @@ type Config struct {
 
 // Fabric is a simulated Ethernet switch that connects machines. It is not safe for concurrent use.
 type Fabric struct {
-	//lint:ignore U1000 private.Of uses it
-	fabricPart
 
 	cfg    Config
 	rand   *rand.Rand
@@ -70,7 +67,6 @@ type fdbKey struct {
 func New(cfg Config) *Fabric {
 	f := &Fabric{cfg: cfg, rand: cfg.Rand, q: cfg.Queue, byName: map[string]*port{}, fdb: map[fdbKey]*port{},
 		group: map[string]int{}, loss: map[[2]string]int{}}
-	private.Of(f).fabric = f
 	if f.rand == nil {
 		f.rand = rand.New(rand.NewPCG(3, 4))
 	}

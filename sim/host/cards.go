@@ -7,8 +7,8 @@ import (
 )
 
 // MainRoutes returns the routes of the main table that have exactly the destination dst.
-func (p privateNetns) MainRoutes(dst netip.Prefix) (routes []host.Route) {
-	if table := p.ns.ip[famIndex(dst.Addr())].tables[host.TableMain]; table != nil {
+func (n *Netns) MainRoutes(dst netip.Prefix) (routes []host.Route) {
+	if table := n.ip[famIndex(dst.Addr())].tables[host.TableMain]; table != nil {
 		for _, r := range table.bucket(dst) {
 			routes = append(routes, r.Route)
 		}
@@ -17,12 +17,12 @@ func (p privateNetns) MainRoutes(dst netip.Prefix) (routes []host.Route) {
 }
 
 // IsRunning reports whether the link l is switched on and has a carrier.
-func (privateNetns) IsRunning(l *Link) bool { return l.isRunning() }
+func (*Netns) IsRunning(l *Link) bool { return l.isRunning() }
 
 // CardOf returns the device that sends the frames of the named link, and their VLAN ID or 0. The name is "" if the link
 // does not exist or cannot carry frames.
-func (p privateNetns) CardOf(link string) (card string, vlan uint16) {
-	l := p.ns.links[link]
+func (n *Netns) CardOf(link string) (card string, vlan uint16) {
+	l := n.links[link]
 	switch {
 	case l == nil || !l.isRunning():
 		return "", 0

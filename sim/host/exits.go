@@ -8,8 +8,8 @@ import (
 
 // Exits returns the device by which the namespace forwards the requests of the conntrack entry e, if they arrive on the
 // link ingress. It returns nil if there is no route.
-func (p privateNetns) Exits(e datapath.ConntrackEntry, ingress string) []string {
-	r, err := p.ns.lookup(flow{dst: e.ReplySrc.Addr(), src: e.OrigSrc.Addr(), mark: e.Mark, iif: ingress})
+func (n *Netns) Exits(e datapath.ConntrackEntry, ingress string) []string {
+	r, err := n.lookup(flow{dst: e.ReplySrc.Addr(), src: e.OrigSrc.Addr(), mark: e.Mark, iif: ingress})
 	if err != nil || r.link == nil {
 		return nil
 	}
@@ -45,8 +45,8 @@ type translator struct {
 }
 
 // TranslatorOf returns the rule that has translated the source of the entry e, which must come from DumpConntrack.
-func (p privateNetns) TranslatorOf(e datapath.ConntrackEntry) translator {
-	for _, c := range p.ns.ct.live(p.ns.now()) {
+func (n *Netns) TranslatorOf(e datapath.ConntrackEntry) translator {
+	for _, c := range n.ct.live(n.now()) {
 		if c.entry() == e {
 			return translator{Foreign: c.foreignSNAT, MasqueradedOn: linkName(c.masqueradeLink)}
 		}

@@ -9,9 +9,8 @@ import (
 
 // KubeProxyState returns the state in which an agent searches for the leftovers of kube-proxy. To save time, it prints
 // the rules and ipsets only if a chain or an ipset has the prefix of Kubernetes.
-func (p privateNetns) KubeProxyState() (state kubeproxy.State) {
+func (n *Netns) KubeProxyState() (state kubeproxy.State) {
 	const prefix = "KUBE-"
-	n := p.ns
 	state.HasDevice = n.links[kubeproxy.Device] != nil
 	found := false
 	for name := range n.sets {

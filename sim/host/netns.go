@@ -11,7 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/lib/private"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 
@@ -79,8 +79,11 @@ type Netns struct {
 	peek         *peekLog // set between BeginPeek and EndPeek
 	typed        typedChanges
 
-	//lint:ignore U1000 private.Of uses it
-	netnsPart
+	// OnDrop, if set, is called when a rule, a route, a sysctl or a link drops a packet. It is also called before a
+	// frame is sent to the MAC address of a typed neighbour entry, which may be wrong.
+	OnDrop func(*packet.Packet, journey.Drop)
+	// OnDiversion, if set, is called when a typed rule changes a packet's destination, or hides it from conntrack.
+	OnDiversion func(*packet.Packet, journey.Drop)
 }
 
 // ipState holds the routing and iptables state of one address family.
@@ -96,7 +99,6 @@ type ipState struct {
 // New returns a namespace whose only link is lo.
 func New(cfg Config) *Netns {
 	n := &Netns{cfg: cfg, rand: cfg.Rand, q: cfg.Queue, node: cfg.Name}
-	private.Of(n).ns = n
 	if n.rand == nil {
 		h := fnv.New64a()
 		h.Write([]byte(cfg.Name))

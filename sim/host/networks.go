@@ -11,7 +11,7 @@ import (
 )
 
 // Networks returns the subnets and routes that other software has configured in the namespace.
-func (p privateNetns) Networks() datapath.NetworksEvent { return p.ns.readNetworks() }
+func (n *Netns) Networks() datapath.NetworksEvent { return n.readNetworks() }
 
 func (n *Netns) readNetworks() datapath.NetworksEvent {
 	var addresses []host.Address
@@ -54,8 +54,8 @@ func (n *Netns) emitNetworks() {
 
 // HostRouteGateway returns the gateway of the main table's route by the named link to the single address dst. The
 // result is invalid if there is no such route.
-func (p privateNetns) HostRouteGateway(dst netip.Addr, link string) netip.Addr {
-	for _, r := range p.ns.ip[famIndex(dst)].table(host.TableMain).bucket(netip.PrefixFrom(dst, dst.BitLen())) {
+func (n *Netns) HostRouteGateway(dst netip.Addr, link string) netip.Addr {
+	for _, r := range n.ip[famIndex(dst)].table(host.TableMain).bucket(netip.PrefixFrom(dst, dst.BitLen())) {
 		if r.Dev == link {
 			return r.Via
 		}

@@ -128,8 +128,8 @@ func (t *fib) all() []*route {
 }
 
 // HasRouteTo reports whether any routing table has a route with exactly the destination dst.
-func (p privateNetns) HasRouteTo(dst netip.Prefix) bool {
-	for _, t := range p.ns.ip[famIndex(dst.Addr())].tables {
+func (n *Netns) HasRouteTo(dst netip.Prefix) bool {
+	for _, t := range n.ip[famIndex(dst.Addr())].tables {
 		if len(t.bucket(dst)) > 0 {
 			return true
 		}

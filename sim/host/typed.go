@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
@@ -52,8 +51,7 @@ type (
 type typedChanges struct{ added, removed factSet }
 
 // ExecTyped is like Exec, and records the changes that the command makes.
-func (p privateNetns) ExecTyped(command string) (string, error) {
-	n := p.ns
+func (n *Netns) ExecTyped(command string) (string, error) {
 	before := n.facts()
 	out, err := n.Exec(command)
 	after := n.facts()
@@ -172,8 +170,8 @@ func (n *Netns) hasTypedSourceCheck(skb *skBuff) bool {
 
 // HasTypedNextHop reports whether a typed route makes the namespace look for the neighbour hop. The route that the
 // kernel derives from an address does not count.
-func (p privateNetns) HasTypedNextHop(hop netip.Addr) bool {
-	for fact := range p.ns.typed.added {
+func (n *Netns) HasTypedNextHop(hop netip.Addr) bool {
+	for fact := range n.typed.added {
 		r, isRoute := fact.(host.Route)
 		if !isRoute || r.Proto == protoKernel || r.Dev == "" {
 			continue
@@ -187,8 +185,7 @@ func (p privateNetns) HasTypedNextHop(hop netip.Addr) bool {
 
 // HasTypedOutage reports whether a command has made the address ip of the namespace unreachable. The command may have
 // removed the address, or taken down its link.
-func (p privateNetns) HasTypedOutage(ip netip.Addr) bool {
-	n := p.ns
+func (n *Netns) HasTypedOutage(ip netip.Addr) bool {
 	if !n.HasAddress(ip) {
 		return n.typed.removed[ip]
 	}
@@ -198,14 +195,14 @@ func (p privateNetns) HasTypedOutage(ip netip.Addr) bool {
 }
 
 // HasTypedMAC reports whether a command has set the MAC address of a link that has the address ip.
-func (p privateNetns) HasTypedMAC(ip netip.Addr) bool {
-	isTyped := func(l *Link) bool { return p.ns.typed.added[macFact{l.name, l.mac}] }
-	return slices.ContainsFunc(p.ns.LinksWith(ip), isTyped)
+func (n *Netns) HasTypedMAC(ip netip.Addr) bool {
+	isTyped := func(l *Link) bool { return n.typed.added[macFact{l.name, l.mac}] }
+	return slices.ContainsFunc(n.LinksWith(ip), isTyped)
 }
 
 // reportDrop passes the drop of the packet p to the callback OnDrop.
 func (n *Netns) reportDrop(p *packet.Packet, stage journey.Stage, isTyped bool) {
-	if report := private.Of(n).OnDrop; report != nil {
+	if report := n.OnDrop; report != nil {
 		report(p, journey.Drop{Stage: stage, Typed: isTyped})
 	}
 }
@@ -222,7 +219,7 @@ func (n *Netns) isTypedRule(t *nfTable, ch *chain, r *rule) bool {
 
 // reportDiversion calls the callback OnDiversion if r, which has taken the packet p off its normal path, is typed.
 func (n *Netns) reportDiversion(t *nfTable, ch *chain, r *rule, p *packet.Packet) {
-	if report := private.Of(n).OnDiversion; report != nil && n.isTypedRule(t, ch, r) {
+	if report := n.OnDiversion; report != nil && n.isTypedRule(t, ch, r) {
 		report(p, journey.Drop{Stage: journey.AtRule, Typed: true})
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 )
 
 // world is a test cluster with three nodes and a manual clock.
@@ -60,7 +59,7 @@ func (w *world) apply(yaml string) string {
 // wantRejected applies yaml, and fails the test unless the error contains want.
 func (w *world) wantRejected(yaml, want string) {
 	w.t.Helper()
-	_, err := private.Of(w).ApplyWithWebhooks([]byte(yaml), "f.yaml")
+	_, err := w.ApplyWithWebhooks([]byte(yaml), "f.yaml")
 	if err == nil || !strings.Contains(err.Error(), want) {
 		w.t.Errorf("%s\n\tgot  %v\n\twant %s", yaml, err, want)
 	}

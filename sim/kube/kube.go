@@ -24,7 +24,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/lib/private"
 )
 
 // Config configures a Cluster.
@@ -79,8 +78,6 @@ type Cluster struct {
 	// imitatesWebhooks is set during ApplyWithWebhooks.
 	imitatesWebhooks bool
 
-	//lint:ignore U1000 private.Of uses it
-	clusterPart
 }
 
 // New returns a cluster that contains only the Namespaces default and kube-system.
@@ -100,7 +97,6 @@ func New(cfg Config) (*Cluster, error) {
 		index: newIndex(), dirty: newWorkQueue(), watchers: make(map[Kind][]*Stream),
 		watchFaults: make(map[string]map[Kind]*watchFault), eventIndex: make(map[recordedKey]int),
 	}
-	private.Of(c).cluster = c
 	if r := cfg.NodePorts; r != [2]uint16{} {
 		first := c.nodePorts.from
 		// If the range includes port 30000, start automatic allocation there. The allocated ports then match those of a

@@ -6,17 +6,13 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 )
 
-type clusterPart = private.Part[privateCluster]
 
-// privateCluster has the methods of a Cluster that are not for users. Other packages reach them with private.Of.
-type privateCluster struct{ cluster *Cluster }
 
 // CheckReadable returns the errors that Apply finds before it validates any value, such as an unknown kind or field.
-func (p privateCluster) CheckReadable(data []byte, filename string) error {
-	_, err := decode(data, filename, p.cluster.definitions())
+func (c *Cluster) CheckReadable(data []byte, filename string) error {
+	_, err := decode(data, filename, c.definitions())
 	return err
 }
 
@@ -26,8 +22,7 @@ func (p privateCluster) CheckReadable(data []byte, filename string) error {
 //
 // Towtank has no webhooks, so a real cluster accepts these objects. The method exists for scenario steps that expect
 // such a rejection.
-func (p privateCluster) ApplyWithWebhooks(data []byte, filename string) ([]Result, error) {
-	c := p.cluster
+func (c *Cluster) ApplyWithWebhooks(data []byte, filename string) ([]Result, error) {
 	c.imitatesWebhooks = true
 	defer func() { c.imitatesWebhooks = false }()
 	return c.Apply(data, filename)

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -170,7 +169,7 @@ func (r *packetRun) reportLoss() {
 	r.k = r.outcome.lastKey
 	p := r.packet()
 	r.s.cfg.Lost(p, why)
-	if lostAt := private.Of(&r.s.cfg).LostAt; lostAt != nil && r.outcome.lastFlow != nil {
+	if lostAt := r.s.cfg.LostAt; lostAt != nil && r.outcome.lastFlow != nil {
 		lostAt(p, r.outcome.lastFlow)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -68,17 +67,11 @@ type Config struct {
 	// (MAX_RECIRC_DEPTH; later versions allow 8).
 	MaxRecirculations int
 
-	//lint:ignore U1000 private.Of uses it
-	configPart
-}
-
-type configPart = private.Part[privateConfig]
-
-// privateConfig has the fields of a Config that are not for users.
-type privateConfig struct {
 	// LostAt, if set, is called after Config.Lost with the last flow that the packet has matched, if there is one.
 	LostAt func(p *packet.Packet, last *openflow.Flow)
 }
+
+
 
 // PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.
 type PacketIn struct {

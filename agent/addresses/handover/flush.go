@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
@@ -107,7 +106,7 @@ func (h *Handovers) sendFlushRequests() {
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
-		if state.GossipOf(h.view).WithoutClaims { // Agents older than 0.5 never reply.
+		if h.view.Gossip().WithoutClaims { // Agents older than 0.5 never reply.
 			delete(h.flushRequests, x)
 		}
 		m := messages[holder]

@@ -28,10 +28,10 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 )
 
 // Phase is the current step in the handover of an Egress IP to this node. A handover copies the conntrack entries of
@@ -63,7 +63,7 @@ type Addresses interface {
 // Handovers copies conntrack entries between nodes when an Egress IP moves, so that open connections survive. It plays
 // all three roles: the node that takes the address, the node that gives it up, and the node of a Pod that uses it.
 type Handovers struct {
-	env       *tables.Env
+	env       *concern.Env
 	view      *state.View
 	seams     *state.HandoverSeams
 	addresses Addresses
@@ -78,8 +78,8 @@ type Handovers struct {
 }
 
 // New returns a Handovers with no handover in progress.
-func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *Handovers {
-	s := state.Of(env)
+func New(env *concern.Env, addresses Addresses, pipeline func() *pipeline.Node) *Handovers {
+	s := env.State
 	return &Handovers{
 		env: env, view: s.View, seams: s.Handover, addresses: addresses, pipeline: pipeline,
 		phases: reads.NewTable[netip.Addr, Phase](s.Graph), replies: map[moveKey]*replyState{},
@@ -95,7 +95,7 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 //   - This node has a tunnel.
 //   - All live agents are known to support handovers, as they do from version 0.4 (see MembersEvent.HashOnly).
 func (h *Handovers) Possible() bool {
-	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !state.GossipOf(h.view).HashOnly
+	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Gossip().HashOnly
 }
 
 // Phase returns the current step in the handover of the Egress IP ip to this node, or None if there is no such

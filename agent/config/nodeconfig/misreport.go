@@ -8,7 +8,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/nodes/misreport"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
 // WithOwnAddresses returns a copy of the Node in which no InternalIP is an Egress IP or a load-balancer IP; see package
@@ -53,7 +53,7 @@ func WithOwnAddresses(node *corev1.Node, list List, preferred ...netip.Addr) (*c
 
 // ownAddresses returns the sorted addresses of a link, or of AllLinks, that can be the node's own.
 func ownAddresses(node *corev1.Node, places []Place, link string) (own []netip.Addr) {
-	podCIDRs := tables.NodePodCIDRs(node)
+	podCIDRs := state.NodeOf(node).PodCIDRs
 	for _, at := range places {
 		ip := at.Subnet.Addr()
 		isForPods := slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(ip) })

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
 // ErrNoLink is the error of a List function for a link that does not exist.
@@ -65,7 +65,7 @@ func usable(v6 bool) string {
 // that the Node does not list comes last, because the floating addresses of other software have that form. An IPv4
 // /32 does so even if it is published, because it may have been chosen before the link had its own address.
 func chooseAddress(places []Place, node *corev1.Node, v6 bool) (Place, bool) {
-	published, _ := tables.NodeTransport(node, v6)
+	published, _ := state.NodeOf(node).Transport(v6)
 	rank := func(at Place) int {
 		ip := at.Subnet.Addr()
 		mayFloat := at.Subnet.IsSingleIP() && !slices.Contains(InternalIPs(node), ip)

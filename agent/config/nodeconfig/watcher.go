@@ -11,7 +11,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/boundary/restart"
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 )
 
@@ -145,7 +145,7 @@ func (w *Watcher) nodeChange(node *corev1.Node) string {
 	for _, p := range c.PodCIDRs {
 		was = append(was, p.Masked())
 	}
-	if now := tables.NodePodCIDRs(node); len(now) > 0 && !slices.Equal(now, was) {
+	if now := state.NodeOf(node).PodCIDRs; len(now) > 0 && !slices.Equal(now, was) {
 		return fmt.Sprintf("spec.podCIDRs changed to %v from %v", now, was)
 	}
 	ips := InternalIPs(node)

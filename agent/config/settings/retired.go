@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"sigs.k8s.io/yaml"
 )
 
 // retiredSetting is a name that stored settings and scenarios may contain, but that has no effect.
@@ -69,17 +67,13 @@ func RetiredNote(name, value string) string {
 	return ""
 }
 
-// withoutRetired removes the retired settings from the YAML of a settings file, and returns the RetiredNote of each
-// that has one. It returns invalid YAML unchanged, so that the decoder reports the error.
-func withoutRetired(data []byte) (rest []byte, notes []string) {
-	var values map[string]json.RawMessage
-	if yaml.UnmarshalStrict(data, &values) != nil {
-		return data, nil
-	}
+// removeRetired removes the retired settings from the values of a settings file, and returns the RetiredNote of each
+// that has one.
+func removeRetired(values map[string]json.RawMessage) (notes []string) {
 	keys := slices.Sorted(maps.Keys(values))
 	for _, r := range retired {
 		for _, key := range keys {
-			if !strings.EqualFold(key, r.name) { // the decoder of the other settings ignores case too
+			if !strings.EqualFold(key, r.name) {
 				continue
 			}
 			if note := RetiredNote(r.name, strings.Trim(string(values[key]), `"`)); note != "" {
@@ -88,9 +82,5 @@ func withoutRetired(data []byte) (rest []byte, notes []string) {
 			delete(values, key)
 		}
 	}
-	if len(values) == len(keys) {
-		return data, nil
-	}
-	rest, _ = json.Marshal(values) // the values came from JSON
-	return rest, notes
+	return notes
 }

@@ -24,21 +24,21 @@ func TestRetiredSettingsHaveNoEffect(t *testing.T) {
 		"{releaseUnhealthy: false, assignBySubnet: no, extendAffinity: false, releaseOutOfService: 0}": 4,
 	} {
 		g := NewWithT(t)
-		file, err := settings.Parse[settings.Mode]([]byte(text))
+		file, err := settings.Parse([]byte(text))
 		g.Expect(err).NotTo(HaveOccurred(), text)
 		g.Expect(file.Validate()).To(Succeed())
-		g.Expect(settings.Changes(file)).To(BeEmpty(), text)
+		g.Expect(settings.Changes(&file.Settings)).To(BeEmpty(), text)
 		g.Expect(file.RetiredNotes).To(HaveLen(wantNotes), text)
 	}
 }
 
 func TestRetiredSettingLeavesTheOthersAlone(t *testing.T) {
 	g := NewWithT(t)
-	file, err := settings.Parse[settings.Mode]([]byte("defaults: 0.7\nnetworkPolicy: off\nstrictEgress: false\n"))
+	file, err := settings.Parse([]byte("defaults: 0.7\nnetworkPolicy: off\nstrictEgress: false\n"))
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(settings.Changes(file)).To(
-		Equal(map[string]any{"networkPolicy": settings.Mode("off"), "strictEgress": false}))
-	g.Expect(settings.Parse[settings.Mode]([]byte("defaults: 0.7\nstrictEgres: false\n"))).Error().To(
+	g.Expect(settings.Changes(&file.Settings)).To(
+		Equal(map[string]any{"networkPolicy": "off", "strictEgress": false}))
+	g.Expect(settings.Parse([]byte("defaults: 0.7\nstrictEgres: false\n"))).Error().To(
 		MatchError(ContainSubstring(`did you mean "strictEgress"`)))
 }
 

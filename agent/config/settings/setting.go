@@ -3,17 +3,20 @@ package settings
 import (
 	"fmt"
 	"net/netip"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"towtank/agent/config"
 )
 
 // Setting describes one key of the agents' settings file. Table has all of them.
 type Setting struct {
 	Name string
-	Type Type
+	// Field returns the address of the setting's field in s. Its Go type must be that of Type.Kind.
+	Field func(s *config.Settings) any
+	Type  Type
 	// Default is the agent's value if the file omits the key. It is nil if that is the zero value of the Go type.
 	Default any
 	// Example is a valid value other than the default, in YAML. A setting of the kind Bool needs none.
@@ -163,8 +166,10 @@ func (t *Type) isUnset(value any) bool {
 		return false
 	case Number:
 		return value == 0 && t.Min > 0
-	case Networks, ServicesOrIPs:
-		return reflect.ValueOf(value).Len() == 0
+	case Networks:
+		return len(value.([]netip.Prefix)) == 0
+	case ServicesOrIPs:
+		return len(value.([]string)) == 0
 	}
 	return value == t.zero() && !t.CanBeOff
 }

@@ -1,14 +1,13 @@
-// Package settings defines the agents' settings, reads their file, and carries them to the simulator and the tools.
-//
-// [Table] describes each setting. [Settings] is the value in which they travel, and [Copy] moves it into and out of the
-// released structs that have a field for each setting.
+// Package settings describes each of the agents' settings in one [Table], and reads the settings file into a
+// config.Settings. Start with [Parse].
 package settings
 
 import (
-	"cmp"
+	"encoding/json"
 	"fmt"
-	"net/netip"
-	"regexp"
+	"maps"
+	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,158 +17,84 @@ import (
 	"towtank/lib/spelling"
 )
 
-// Settings is the agents' configuration file as the command-line tools use it: a File in which the settings that can be
-// "off" have the type Mode.
-type Settings = File[Mode]
-
-// File is the agents' configuration file, which is the same for all nodes. Table describes its fields. Create one with
-// Defaults or Parse. M is the string type of the settings that can be "off". It is a type parameter because the
-// daemon's public API has its own type for them.
-type File[M ~string] struct {
-	config.SharedSettings
-
-	ServiceCIDRs           []netip.Prefix `json:"serviceCIDRs,omitempty"`
-	TrafficMode            string         `json:"trafficMode,omitempty"`
-	TunnelType             string         `json:"tunnelType,omitempty"` // geneve or vxlan
-	ProxyAll               bool           `json:"proxyAll,omitempty"`
-	ProxyLoadBalancerIPs   bool           `json:"proxyLoadBalancerIPs,omitempty"`
-	SkipServices           []string       `json:"skipServices,omitempty"` // namespace/name or ClusterIP
-	NodePortAddresses      []netip.Prefix `json:"nodePortAddresses,omitempty"`
-	LoadBalancerMode       string         `json:"loadBalancerMode,omitempty"`
-	MaxEgressIPsPerNode    *int           `json:"maxEgressIPsPerNode,omitempty"`
-	ExceptCIDRs            []netip.Prefix `json:"exceptCIDRs,omitempty"`
-	MTU                    int            `json:"mtu,omitempty"`
-	AuditEvery             string         `json:"auditEvery,omitempty"`
-	Membership             string         `json:"membership,omitempty"`
-	NetworkPolicy          M              `json:"networkPolicy,omitempty"`
-	FlowLog                M              `json:"flowLog,omitempty"`
-	RecordsPerSecond       int            `json:"recordsPerSecond,omitempty"`
-	Encryption             M              `json:"encryption,omitempty"`
-	ClusterCIDRs           []netip.Prefix `json:"clusterCIDRs,omitempty"`
-	Resolvers              []string       `json:"resolvers,omitempty"`
-	MinDomainTTL           string         `json:"minDomainTTL,omitempty"`
-	DomainRepliesPerSecond int            `json:"domainRepliesPerSecond,omitempty"`
-	ResolveNames           bool           `json:"resolveNames,omitempty"`
-	MemberTimeout          string         `json:"memberTimeout,omitempty"`
-	MemberRejoin           string         `json:"memberRejoin,omitempty"`
-	AgentGrace             string         `json:"agentGrace,omitempty"`
-	WatchByNamespace       bool           `json:"watchByNamespace,omitempty"`
-	HardwareOffload        bool           `json:"hardwareOffload,omitempty"`
-	LeaveOnStop            bool           `json:"leaveOnStop,omitempty"`
-	Failback               bool           `json:"failback,omitempty"`
-	StrictEgress           bool           `json:"strictEgress,omitempty"`
-	HostRulesFirst         bool           `json:"hostRulesFirst,omitempty"`
-	FastPath               bool           `json:"fastPath,omitempty"`
-	UntrackedGossip        bool           `json:"untrackedGossip,omitempty"`
-	TransportInterface     string         `json:"transportInterface,omitempty"`
-	NoSNAT                 bool           `json:"noSNAT,omitempty"`
-	TuneConntrack          bool           `json:"tuneConntrack,omitempty"`
-	DropAntreaProtection   bool           `json:"dropAntreaProtection,omitempty"`
+// File is the content of the agents' settings file, which is the same for all nodes.
+type File struct {
+	config.Settings
 
 	// RetiredNotes has the RetiredNote of each retired setting in the file that asks for another behaviour.
-	RetiredNotes []string `json:"-"`
+	RetiredNotes []string
 }
 
-// Mode is the type of string settings that can be "off". It needs its own decoder, because YAML reads an unquoted off
-// as false.
-type Mode string
-
-// UnmarshalJSON decodes a string. It converts false to "off", and null to "".
-func (m *Mode) UnmarshalJSON(data []byte) error {
-	*m = Mode(strings.Trim(string(data), `"`))
-	if *m == "false" {
-		*m = config.PolicyOff
-	} else if *m == "null" {
-		*m = ""
+// Read parses the settings file at path. An empty path gives the defaults.
+func Read(path string) (*File, error) {
+	if path == "" {
+		return &File{Settings: Defaults()}, nil
 	}
-	return nil
-}
-
-// Defaults returns the settings of an empty file. It differs from the zero value in NetworkPolicy, and in the bools
-// that are on by default.
-func Defaults[M ~string]() *File[M] {
-	s := &File[M]{NetworkPolicy: config.PolicyEnforce}
-	fields := Fields(s)
-	for _, setting := range Table {
-		if setting.Default == true {
-			fields[setting.Name].set(true)
-		}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("settings: %w", err)
 	}
-	return s
+	file, err := Parse(data)
+	if err != nil {
+		return nil, fmt.Errorf("settings: %s: %w", path, err)
+	}
+	return file, nil
 }
 
-// Parse decodes the YAML of an agent configuration file. An unknown key is an error, unless it is retired.
-func Parse[M ~string](data []byte) (*File[M], error) {
-	s := Defaults[M]()
-	data, s.RetiredNotes = withoutRetired(data)
-	if err := findWrongType(data); err != nil {
+// Parse decodes the YAML of a settings file. A key that is omitted or has no value gets its default. An unknown key is
+// an error, unless it is retired. The case of a key does not matter. Validate checks the values.
+func Parse(data []byte) (*File, error) {
+	text, err := yaml.YAMLToJSONStrict(data)
+	if err != nil {
 		return nil, err
 	}
-	if err := yaml.UnmarshalStrict(data, s); err != nil {
-		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
-			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], names()))
-		}
-		return nil, err
+	var values map[string]json.RawMessage
+	if err := json.Unmarshal(text, &values); err != nil {
+		return nil, fmt.Errorf("found %.80s, want one setting on each line, for example mtu: 1400", text)
 	}
-	s.NetworkPolicy = cmp.Or(s.NetworkPolicy, config.PolicyEnforce) // the key can be present without a value
-	return s, nil
-}
-
-// unknownField matches the decoder's error for an unknown key, and captures the key.
-var unknownField = regexp.MustCompile(`unknown field "([^"]*)"`)
-
-// Validate returns an error for the first invalid setting.
-func (s *File[M]) Validate() error {
-	c := s.Config()
-	if c.Encrypts() && s.HardwareOffload {
-		return fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+
-			"a network card would send tunnel packets past WireGuard", s.Encryption)
-	}
-	c.Defaults()
-	if err := c.ValidateSettings(); err != nil {
-		return err
-	}
-	return s.checkValues()
-}
-
-// checkValues returns an error for the first setting whose value its Type does not allow.
-func (s *File[M]) checkValues() error {
-	fields := Fields(s)
-	for i := range Table {
-		setting := &Table[i]
-		field := fields[setting.Name]
-		if setting.Type.Kind == Duration {
-			if _, err := setting.parseDuration(field.value.String()); err != nil {
-				return err
-			}
+	file := &File{Settings: Defaults(), RetiredNotes: removeRetired(values)}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		i := slices.IndexFunc(Table, func(s Setting) bool { return strings.EqualFold(s.Name, key) })
+		if i < 0 {
+			return nil, fmt.Errorf("unknown setting %q%s", key, spelling.Hint(key, names()))
 		}
-		value := field.get()
-		if setting.Type.isUnset(value) {
-			continue
-		}
-		if err := setting.Type.Check(value); err != nil {
-			return fmt.Errorf("settings: %s %#v: %w", setting.Name, value, err)
+		if err := Table[i].decode(values[key], &file.Settings); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	FillDefaults(&file.Settings)
+	return file, nil
 }
 
-// Config converts s to a config.Config. It leaves the node-specific fields, such as the Pod CIDRs, unset. Validate
-// checks the values.
-func (s *File[M]) Config() *config.Config {
-	c := &config.Config{}
-	Copy(c, s)
-	return c
+// decode stores the JSON value of the setting in values.
+func (s *Setting) decode(value json.RawMessage, values *config.Settings) error {
+	if string(value) == "false" && slices.Contains(s.Type.Choices, "off") {
+		s.set(values, "off") // YAML reads an unquoted off as false
+		return nil
+	}
+	field := s.Field(values)
+	var duration string
+	if s.Type.Kind == Duration {
+		field = &duration
+	}
+	if err := yaml.Unmarshal(value, field); err != nil {
+		example := s.Example
+		if s.Type.Kind == Bool {
+			example = Format(s.AgentDefault())
+		}
+		const format = "setting %s: found %s, want %s, for example %[1]s: %[4]s"
+		return fmt.Errorf(format, s.Name, value, s.Type.Kind.describe(), example)
+	}
+	if duration == "" {
+		return nil
+	}
+	parsed, err := s.parseDuration(duration)
+	s.set(values, parsed)
+	return err
 }
 
-// ReplacesKubeProxy reports whether the agents do all the work of kube-proxy, so that it should not run.
-func (s *File[M]) ReplacesKubeProxy() bool { return s.ProxyAll && s.ServiceProxyName == "" }
-
-// parseDuration parses the text of a setting of the kind Duration. It returns 0 if text is empty.
+// parseDuration parses the text of a setting of the kind Duration.
 func (s *Setting) parseDuration(text string) (time.Duration, error) {
-	if text == "" {
-		return 0, nil
-	}
 	d, err := time.ParseDuration(text)
 	if err == nil && (d >= time.Second || (d == 0 && s.Type.CanBeOff)) {
 		return d, nil
@@ -178,22 +103,39 @@ func (s *Setting) parseDuration(text string) (time.Duration, error) {
 	if s.Type.CanBeOff {
 		want = "0s, or " + want
 	}
-	return 0, fmt.Errorf("settings: %s %q: want %s, for example %[1]s: %[4]s", s.Name, text, want, s.Example)
+	return 0, fmt.Errorf("setting %s %q: want %s, for example %[1]s: %[4]s", s.Name, text, want, s.Example)
 }
 
-// Members parses and returns two durations for detecting failed nodes. timeout is the setting memberTimeout: how long
-// an agent may be unresponsive before its node counts as dead. rejoin is the setting memberRejoin: the interval between
-// attempts to contact missing nodes. An omitted setting gives 0, which selects the default.
-func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
-	if timeout, err = Lookup("memberTimeout").parseDuration(s.MemberTimeout); err != nil {
-		return 0, 0, err
+// describe names the kind in the terms of the YAML file.
+func (k Kind) describe() string {
+	switch k {
+	case Networks:
+		return "a list of CIDRs"
+	case ServicesOrIPs:
+		return "a list of strings"
+	case Bool:
+		return "true or false"
+	case Number:
+		return "a whole number"
 	}
-	rejoin, err = Lookup("memberRejoin").parseDuration(s.MemberRejoin)
-	return timeout, rejoin, err
+	return "a string"
 }
 
-// Grace parses and returns the setting agentGrace. It returns 0 if the setting is turned off.
-func (s *File[M]) Grace() (time.Duration, error) {
-	setting := Lookup("agentGrace")
-	return setting.parseDuration(cmp.Or(s.AgentGrace, Format(setting.Default)))
+// Validate returns an error for the first invalid setting.
+func (f *File) Validate() error {
+	c := config.Config{Settings: f.Settings}
+	c.Defaults()
+	if err := c.ValidateSettings(); err != nil {
+		return err
+	}
+	for _, s := range Table {
+		value := s.Value(&f.Settings)
+		if s.Type.isUnset(value) {
+			continue
+		}
+		if err := s.Type.Check(value); err != nil {
+			return fmt.Errorf("settings: %s %#v: %w", s.Name, value, err)
+		}
+	}
+	return nil
 }

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	. "github.com/onsi/gomega"
+
+	"towtank/agent/config"
 )
 
 func parseAndValidate(file string) error {
-	s, err := Parse[Mode]([]byte(file))
+	s, err := Parse([]byte(file))
 	if err != nil {
 		return err
 	}
@@ -44,7 +46,7 @@ func TestEverySettingHasAValidExample(t *testing.T) {
 
 func TestKubeProxyStaysBesideAServiceProxyName(t *testing.T) {
 	g := NewWithT(t)
-	s := &Settings{ProxyAll: true}
+	s := &config.Settings{ProxyAll: true}
 	g.Expect(s.ReplacesKubeProxy()).To(BeTrue())
 	s.ServiceProxyName = "towtank"
 	g.Expect(s.ReplacesKubeProxy()).To(BeFalse())

@@ -23,8 +23,9 @@ const (
 var Table = []Setting{
 	{
 		Name:       "trafficMode",
-		Type:       choice(string(config.Encap), string(config.NoEncap), string(config.Hybrid)),
-		Default:    string(config.Encap),
+		Field: func(s *config.Settings) any { return &s.TrafficMode },
+		Type:       choice(config.Encap, config.NoEncap, config.Hybrid),
+		Default:    config.Encap,
 		Example:    "hybrid",
 		Option:     "traffic",
 		Simulation: Simulated,
@@ -34,6 +35,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "tunnelType",
+		Field: func(s *config.Settings) any { return &s.TunnelType },
 		Type:        choice(modes.TunnelGeneve, modes.TunnelVXLAN),
 		Default:     modes.TunnelGeneve,
 		Example:     "vxlan",
@@ -44,6 +46,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "transportInterface",
+		Field: func(s *config.Settings) any { return &s.TransportInterface },
 		Type:        text("the name of one interface", `^[^/:,*+ ]{0,15}$`),
 		Example:     "eth1",
 		Simulation:  ScenariosOnly,
@@ -55,6 +58,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "noSNAT",
+		Field: func(s *config.Settings) any { return &s.NoSNAT },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicPods,
@@ -63,6 +67,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "mtu",
+		Field: func(s *config.Settings) any { return &s.MTU },
 		Type:        number(1280, 65535),
 		Example:     "1400",
 		Simulation:  NotSimulated,
@@ -74,6 +79,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "encryption",
+		Field: func(s *config.Settings) any { return &s.Encryption },
 		Type:       choice(config.EncryptionOff, config.EncryptionPreferred, config.EncryptionRequired),
 		Default:    config.EncryptionOff,
 		Example:    "preferred",
@@ -85,6 +91,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "clusterCIDRs",
+		Field: func(s *config.Settings) any { return &s.ClusterCIDRs },
 		Type:       Type{Kind: Networks},
 		Example:    "[10.244.0.0/16]",
 		Simulation: ScenariosOnly,
@@ -95,6 +102,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "networkPolicy",
+		Field: func(s *config.Settings) any { return &s.NetworkPolicy },
 		Type:       choice(config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
 		Default:    config.PolicyEnforce,
 		Example:    "audit",
@@ -105,6 +113,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "watchByNamespace",
+		Field: func(s *config.Settings) any { return &s.WatchByNamespace },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicPolicies,
@@ -114,6 +123,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "resolvers",
+		Field: func(s *config.Settings) any { return &s.Resolvers },
 		Type:        Type{Kind: ServicesOrIPs},
 		Example:     "[kube-system/coredns]",
 		Simulation:  Simulated,
@@ -125,6 +135,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "minDomainTTL",
+		Field: func(s *config.Settings) any { return &s.MinDomainTTL },
 		Type:        Type{Kind: Duration},
 		Default:     config.DefaultMinDomainTTL,
 		Example:     "5m",
@@ -134,6 +145,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "resolveNames",
+		Field: func(s *config.Settings) any { return &s.ResolveNames },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -143,6 +155,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "domainRepliesPerSecond",
+		Field: func(s *config.Settings) any { return &s.DomainRepliesPerSecond },
 		Type:       number(1, 50_000),
 		Default:    5000,
 		Example:    "1000",
@@ -154,6 +167,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "flowLog",
+		Field: func(s *config.Settings) any { return &s.FlowLog },
 		Type:       choice(config.FlowLogOff, config.FlowLogDropped, config.FlowLogAll),
 		Default:    config.FlowLogOff,
 		Example:    "dropped",
@@ -164,6 +178,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "recordsPerSecond",
+		Field: func(s *config.Settings) any { return &s.RecordsPerSecond },
 		Type:       number(1, 10_000),
 		Default:    200,
 		Example:    "1000",
@@ -174,6 +189,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "serviceCIDRs",
+		Field: func(s *config.Settings) any { return &s.ServiceCIDRs },
 		Type:        Type{Kind: Networks},
 		Example:     "[10.96.0.0/12]",
 		Option:      "serviceCIDR",
@@ -186,6 +202,7 @@ var Table = []Setting{
 	},
 	{
 		Name:            "proxyAll",
+		Field: func(s *config.Settings) any { return &s.ProxyAll },
 		Type:            Type{Kind: Bool},
 		ScenarioDefault: true,
 		Simulation:      ScenariosOnly,
@@ -196,6 +213,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "tuneConntrack",
+		Field: func(s *config.Settings) any { return &s.TuneConntrack },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -205,6 +223,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "proxyLoadBalancerIPs",
+		Field: func(s *config.Settings) any { return &s.ProxyLoadBalancerIPs },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: ScenariosOnly,
@@ -215,6 +234,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "skipServices",
+		Field: func(s *config.Settings) any { return &s.SkipServices },
 		Type:        Type{Kind: ServicesOrIPs},
 		Example:     "[kube-system/kube-dns]",
 		Simulation:  ScenariosOnly,
@@ -224,6 +244,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "serviceProxyName",
+		Field: func(s *config.Settings) any { return &s.ServiceProxyName },
 		Type:       text("the value of a label", `^(([A-Za-z0-9][-A-Za-z0-9_.]{0,61})?[A-Za-z0-9])?$`),
 		Example:    "towtank",
 		Simulation: Simulated,
@@ -234,6 +255,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "removeKubeProxyRules",
+		Field: func(s *config.Settings) any { return &s.RemoveKubeProxyRules },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -246,6 +268,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "nodePortAddresses",
+		Field: func(s *config.Settings) any { return &s.NodePortAddresses },
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",
 		Simulation:  Simulated,
@@ -255,6 +278,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "loadBalancerMode",
+		Field: func(s *config.Settings) any { return &s.LoadBalancerMode },
 		Type:        choice(modes.LoadBalancerNAT, modes.LoadBalancerDSR),
 		Default:     modes.LoadBalancerNAT,
 		Example:     "dsr",
@@ -264,6 +288,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "exceptCIDRs",
+		Field: func(s *config.Settings) any { return &s.ExceptCIDRs },
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",
 		Simulation:  Simulated,
@@ -272,6 +297,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "failback",
+		Field: func(s *config.Settings) any { return &s.Failback },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
@@ -280,6 +306,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "strictEgress",
+		Field: func(s *config.Settings) any { return &s.StrictEgress },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -293,6 +320,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "maxEgressIPsPerNode",
+		Field: func(s *config.Settings) any { return &s.MaxEgressIPsPerNode },
 		Type:       number(0, config.MaxMarks),
 		Default:    255,
 		Example:    "100",
@@ -303,6 +331,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "memberTimeout",
+		Field: func(s *config.Settings) any { return &s.MemberTimeout },
 		Type:       Type{Kind: Duration},
 		Default:    15 * time.Second,
 		Example:    "30s",
@@ -313,6 +342,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "agentGrace",
+		Field: func(s *config.Settings) any { return &s.AgentGrace },
 		Type:       Type{Kind: Duration, CanBeOff: true},
 		Default:    5 * time.Minute,
 		Example:    "90s",
@@ -325,6 +355,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "memberRejoin",
+		Field: func(s *config.Settings) any { return &s.MemberRejoin },
 		Type:        Type{Kind: Duration},
 		Default:     time.Minute,
 		Example:     "30s",
@@ -334,6 +365,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "leaveOnStop",
+		Field: func(s *config.Settings) any { return &s.LeaveOnStop },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
@@ -342,6 +374,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "membership",
+		Field: func(s *config.Settings) any { return &s.Membership },
 		Type:       choice(config.MembershipLocal, config.MembershipGroups),
 		Default:    config.MembershipLocal,
 		Example:    "egressgroup",
@@ -353,6 +386,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "auditEvery",
+		Field: func(s *config.Settings) any { return &s.AuditEvery },
 		Type:       Type{Kind: Duration},
 		Default:    time.Minute,
 		Example:    "5m",
@@ -363,6 +397,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "hostRulesFirst",
+		Field: func(s *config.Settings) any { return &s.HostRulesFirst },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -374,6 +409,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "acceptVirtualSources",
+		Field: func(s *config.Settings) any { return &s.AcceptVirtualSources },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -383,6 +419,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "fastPath",
+		Field: func(s *config.Settings) any { return &s.FastPath },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -393,6 +430,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "untrackedGossip",
+		Field: func(s *config.Settings) any { return &s.UntrackedGossip },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -404,6 +442,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "dropAntreaProtection",
+		Field: func(s *config.Settings) any { return &s.DropAntreaProtection },
 		Type:       Type{Kind: Bool},
 		Simulation: NotSimulated,
 		Assumption: "no node runs Antrea",
@@ -413,6 +452,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "hardwareOffload",
+		Field: func(s *config.Settings) any { return &s.HardwareOffload },
 		Type:       Type{Kind: Bool},
 		Simulation: NotSimulated,
 		Assumption: "network cards forward as Open vSwitch does",

@@ -1,8 +1,8 @@
 package settings_test
 
 import (
+	"encoding/json"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -14,28 +14,20 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/config/settings"
 	"towtank/agent/config/settings/settingstest"
-	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/lang"
-	"towtank/sim"
 )
 
-func TestTableHasEachKeyOfTheFile(t *testing.T) {
-	var keys, rows []string
-	for _, field := range reflect.VisibleFields(reflect.TypeFor[settings.Settings]()) {
-		if !field.Anonymous {
-			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			if key != "-" {
-				keys = append(keys, key)
-			}
-		}
-	}
-	for _, s := range settings.Table {
-		rows = append(rows, s.Name)
-	}
+func TestEachFieldHasItsRow(t *testing.T) {
 	g := NewWithT(t)
-	g.Expect(rows).To(ConsistOf(keys), "a setting needs a row in Table, and a field in config.SharedSettings")
-	g.Expect(slices.Collect(maps.Keys(settings.Fields(&settings.Settings{})))).To(ConsistOf(keys),
-		"a field must have the name of its setting")
+	var values config.Settings
+	var fields []any
+	for field, value := range reflect.ValueOf(&values).Elem().Fields() {
+		i := slices.IndexFunc(settings.Table, func(s settings.Setting) bool { return strings.EqualFold(s.Name, field.Name) })
+		g.Expect(i).To(BeNumerically(">=", 0), "the field %s needs a row in Table", field.Name)
+		g.Expect(settings.Table[i].Field(&values)).To(BeIdenticalTo(value.Addr().Interface()), field.Name)
+		fields = append(fields, field)
+	}
+	g.Expect(settings.Table).To(HaveLen(len(fields)))
 }
 
 func TestEachSettingIsDescribed(t *testing.T) {
@@ -56,16 +48,18 @@ func TestEachSettingIsDescribed(t *testing.T) {
 // The table's defaults must be those that the agent and scenarios fill in.
 func TestDefaultsAreInEffect(t *testing.T) {
 	g := NewWithT(t)
-	agent := settings.Defaults[settings.Mode]().Config()
+	agent := config.Config{}
 	agent.Defaults()
 	agent.MTU = 0 // it is computed
 	agent.MinDomainTTL = agent.ShortestDomainTTL()
 	agent.DomainRepliesPerSecond = agent.DomainReplies()
 	scenario := lang.DefaultOptions()
 	for _, s := range settings.Table {
-		g.Expect(s.Value(settings.Of(agent))).To(Equal(s.AgentDefault()), s.Name)
+		if !reflect.ValueOf(s.Field(&agent.Settings)).Elem().IsZero() {
+			g.Expect(s.Value(&agent.Settings)).To(Equal(s.AgentDefault()), s.Name)
+		}
 		if s.Name != "serviceCIDRs" { // the tank has networks of its own
-			g.Expect(s.Value(settings.Of(&scenario))).To(Equal(s.TankDefault()), s.Name)
+			g.Expect(s.Value(&scenario.Settings)).To(Equal(s.TankDefault()), s.Name)
 		}
 	}
 }
@@ -73,7 +67,7 @@ func TestDefaultsAreInEffect(t *testing.T) {
 func TestAgentEnforcesTheLimits(t *testing.T) {
 	g := NewWithT(t)
 	validate := func(name string, value any) error {
-		file, err := settings.Parse[settings.Mode](fmt.Appendf(nil, "%s: %#v", name, value))
+		file, err := settings.Parse(fmt.Appendf(nil, "%s: %#v", name, value))
 		if err != nil {
 			return err
 		}
@@ -96,50 +90,17 @@ func TestAgentEnforcesTheLimits(t *testing.T) {
 	}
 }
 
-func TestCarriersKeepTheirSettings(t *testing.T) {
-	// The daemon and the controller read these from the file.
-	notInConfig := []string{
-		"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack", "watchByNamespace",
-	}
+// A support bundle stores an agent's configuration as JSON.
+func TestStoredConfigKeepsEachSetting(t *testing.T) {
 	for _, s := range settings.Table {
-		t.Run(s.Name, func(t *testing.T) {
-			var carriers []any
-			if !slices.Contains(notInConfig, s.Name) {
-				carriers = append(carriers, &config.Config{})
-			}
-			if s.Simulation != settings.NotSimulated {
-				carriers = append(carriers, &lang.Options{}, &sim.Options{})
-			}
-			if _, isShared := settings.Fields(&config.SharedSettings{})[s.Name]; isShared {
-				carriers = append(carriers, &reference.Options{})
-			}
-			file, _ := settingstest.Changed(t, &s, s.AgentDefault())
-			for _, carrier := range carriers {
-				settings.Copy(carrier, file)
-				NewWithT(t).Expect(s.Value(settings.Of(carrier))).To(Equal(s.Value(file)), "%T", carrier)
-			}
-		})
+		g := NewWithT(t)
+		values, _ := settingstest.Changed(t, &s, s.AgentDefault())
+		data, err := json.Marshal(config.Config{Settings: *values})
+		g.Expect(err).NotTo(HaveOccurred())
+		var stored config.Config
+		g.Expect(json.Unmarshal(data, &stored)).To(Succeed())
+		g.Expect(stored.Settings).To(Equal(*values), s.Name)
 	}
-}
-
-// A round trip cannot see a field that is negated in both directions, so this test names the fields.
-func TestCopyFindsFieldsUnderTheirReleasedNames(t *testing.T) {
-	g := NewWithT(t)
-	file, err := settings.Parse[settings.Mode]([]byte(
-		"{trafficMode: noEncap, noSNAT: true, failback: false, proxyLoadBalancerIPs: false, leaveOnStop: true}"))
-	g.Expect(err).NotTo(HaveOccurred())
-	var got sim.Options
-	settings.Copy(&got, file)
-	g.Expect(got).To(And(
-		HaveField("Traffic", "noEncap"),
-		HaveField("NoSNAT", true),
-		HaveField("NoFailback", true),
-		HaveField("NoProxyLoadBalancers", true),
-		HaveField("NoProxyAll", true),
-		HaveField("NoLeaveOnStop", false),
-		HaveField("StrictEgress", true),
-		HaveField("MaxEgressIPsPerNode", 255),
-	))
 }
 
 func TestScenariosAcceptTheAgentsNames(t *testing.T) {
@@ -159,7 +120,7 @@ func TestScenariosAcceptTheAgentsNames(t *testing.T) {
 				if s.Name == "serviceCIDRs" {
 					options.ServiceCIDRs = options.ServiceCIDRs[:1] // the other family keeps its default
 				}
-				g.Expect(s.Value(settings.Of(&options))).To(Equal(s.Value(file)))
+				g.Expect(s.Value(&options.Settings)).To(Equal(s.Value(file)))
 				g.Expect(f.Sets(s.Name) && f.Sets(s.OptionName())).To(BeTrue())
 				g.Expect(string(f.Format())).To(HavePrefix("option " + name + "="))
 			}
@@ -173,7 +134,7 @@ func TestChangesKeepWhatIsTurnedOff(t *testing.T) {
 	options := lang.DefaultOptions()
 	options.StrictEgress = false
 	options.AgentGrace = 0
-	NewWithT(t).Expect(settings.Changes(settings.Of(&options))).To(Equal(map[string]any{
+	NewWithT(t).Expect(settings.Changes(&options.Settings)).To(Equal(map[string]any{
 		"serviceCIDRs": options.ServiceCIDRs,
 		"proxyAll":     true,
 		"strictEgress": false,
@@ -185,14 +146,13 @@ func TestChangesKeepWhatIsTurnedOff(t *testing.T) {
 func TestEmptyFileIsSafe(t *testing.T) {
 	for _, text := range []string{"", "# nothing\n", "networkPolicy:\nstrictEgress:\nagentGrace:\n"} {
 		g := NewWithT(t)
-		file, err := settings.Parse[settings.Mode]([]byte(text))
+		file, err := settings.Parse([]byte(text))
 		g.Expect(err).NotTo(HaveOccurred())
-		g.Expect(file.Grace()).To(Equal(5 * time.Minute))
-		agent := file.Config()
-		agent.Defaults()
+		agent := file.Settings
+		g.Expect(agent.AgentGrace).To(Equal(5 * time.Minute))
 		g.Expect(agent.NetworkPolicy).To(Equal("enforce"))
 		g.Expect([]bool{
-			agent.StrictEgress, agent.NoFailback, agent.HostRulesFirst, agent.UntrackedGossip, agent.ResolveNames,
+			agent.StrictEgress, !agent.Failback, agent.HostRulesFirst, agent.UntrackedGossip, agent.ResolveNames,
 			agent.RemoveKubeProxyRules, !agent.LeaveOnStop,
 		}).To(HaveEach(true))
 	}
@@ -205,5 +165,5 @@ func TestParseLenient(t *testing.T) {
 	g.Expect(ignored).To(Equal([]string{"exceptCIDRs", "later", "mtu"}))
 	g.Expect(file.Validate()).To(Succeed())
 	g.Expect([]any{file.FastPath, file.StrictEgress, file.NoSNAT, file.NetworkPolicy}).To(
-		HaveExactElements(true, false, true, settings.Mode("off")))
+		HaveExactElements(true, false, true, "off"))
 }

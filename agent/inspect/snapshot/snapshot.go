@@ -12,7 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
@@ -53,16 +53,16 @@ type Object struct {
 // flows, ports and other datapath objects that were read from the node. OVS ports are left out of that list if they are
 // not Towtank's, or if they have an IPsec key. The caller must set the fields LocalRoutes, Networks, WireGuard and
 // Unreadable.
-func Of(t *tables.Tables, objects []datapath.Object) *Node {
-	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
-	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
-		n.Ports = append(n.Ports, t.Ports[name])
+func Of(t *state.State, objects []datapath.Object) *Node {
+	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.View.Features(), Members: t.Membership}
+	for _, name := range slices.Sorted(maps.Keys(t.Ports.All())) {
+		n.Ports = append(n.Ports, t.Ports.Peek(name))
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.Links)) {
-		n.Links = append(n.Links, t.Links[name])
+	for _, name := range slices.Sorted(maps.Keys(t.Links.All())) {
+		n.Links = append(n.Links, t.Links.Peek(name))
 	}
-	for _, a := range slices.SortedFunc(maps.Keys(t.Addresses), netip.Addr.Compare) {
-		for _, link := range t.Addresses[a] {
+	for _, a := range slices.SortedFunc(maps.Keys(t.Addresses.All()), netip.Addr.Compare) {
+		for _, link := range t.Addresses.All()[a] {
 			n.Addresses = append(n.Addresses, datapath.AddressEvent{Addr: a, Link: link, Present: true})
 		}
 	}
@@ -93,7 +93,7 @@ func (n *Node) Facts(handle func(any)) {
 	if n.WireGuard != nil {
 		handle(*n.WireGuard)
 	}
-	for _, kind := range []string{tables.FactPorts, tables.FactLinks, tables.FactAddresses} {
+	for _, kind := range []string{state.Ports, state.Links, state.Addresses} {
 		handle(boundary.SyncedEvent{Kind: kind})
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"towtank/agent/config"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
 )
@@ -24,7 +24,7 @@ func TestPortsWithKeysAreLeftOut(t *testing.T) {
 		}
 		ports = append(ports, p)
 	}
-	if got := Of(tables.New(&config.Config{}), ports).Objects; len(got) != 1 || got[0].Text != ports[0].String() {
+	if got := Of(state.New(&config.Config{}), ports).Objects; len(got) != 1 || got[0].Text != ports[0].String() {
 		t.Errorf("got %v, want only tun0", got)
 	}
 }

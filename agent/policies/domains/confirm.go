@@ -131,7 +131,7 @@ func (x *confirmationQueue) endCall(c *unconfirmedReply) {
 
 func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 	for _, s := range segments {
-		actions, frame := pipeline.Of(d.env.Tables).AsPod(r, s)
+		actions, frame := pipeline.Of(d.env.State).AsPod(r, s)
 		d.caller.PacketOut(r.Port, actions, frame)
 	}
 }

@@ -23,15 +23,14 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
 
 // Domains is the part of the agent that watches DNS replies to local Pods and caches their addresses.
 type Domains struct {
-	*base
-	env       *tables.Env
+	*concern.Concern
+	env       *concern.Env
 	state     *state.State
 	caller    Caller
 	resolvers func() []pipeline.Resolver
@@ -54,7 +53,6 @@ type Domains struct {
 	counts     Counts
 }
 
-type base = concern.Concern
 
 // Counts has the values of the metrics about the DNS replies that the agent caches for network policies.
 type Counts struct {
@@ -77,12 +75,12 @@ var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindCl
 
 // New returns the concern that caches the DNS replies to local Pods. It must be registered after the Pods concern,
 // which restores the sandboxes.
-func New(env *tables.Env, caller Caller) *Domains {
-	s := state.Of(env)
+func New(env *concern.Env, caller Caller) *Domains {
+	s := env.State
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), caches: map[netip.Addr]*podCache{},
 		held: map[unit.Way][]*heldPacket{}, heldUsage: map[netip.Addr]holdUsage{},
 		endpoints: map[string]map[netip.Addr]bool{}, needsLookup: map[string][]string{}, restored: map[string]bool{}}
-	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
+	d.Concern = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
 		d.receiveDeferred()
 		d.startNeededLookups()
 		d.releaseAllowed()
@@ -107,12 +105,12 @@ func New(env *tables.Env, caller Caller) *Domains {
 	s.Names = d
 
 	if env.Cfg.HasPolicies() {
-		concern.Bind(d.base, unit.PodDomains, concern.Units[string]{
+		d.Bind(unit.PodDomains, concern.Units[string]{
 			Keys: concern.In(s.Domains.Keyed), Needs: sources, Render: d.renderPod})
 	}
 	observed := reads.NewTable[string, bool](s.Graph)
 	s.Graph.Rule(func() { observed.Put(unit.Only, true, s.Observed.Has(unit.Only) && len(d.resolvers()) > 0) })
-	concern.Bind(d.base, unit.Answers, concern.Units[string]{
+	d.Bind(unit.Answers, concern.Units[string]{
 		Keys: concern.In(observed.Keyed), Needs: []string{boundary.KindService, boundary.KindEndpointSlice},
 		Render: func(l *pipeline.List, key string) (rank datapath.Precedence) {
 			if observed.Has(key) {
@@ -137,7 +135,7 @@ func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precede
 	}
 	// The Pod's policies want one of these flows too. Theirs is installed, whichever unit a restart renders first.
 	rank.Age = 1
-	n := pipeline.Of(d.env.Tables)
+	n := pipeline.Of(d.env.State)
 	for _, s := range v.SandboxesOf.Get(pod) {
 		if ofport, has := v.OFPorts.Lookup(s.HostIf); has {
 			n.DomainSubject(l, unit.CookieOf(unit.PodDomains.Of(pod)), ofport, d.ownAddresses(s), d.resolvers())

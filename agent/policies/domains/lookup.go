@@ -189,7 +189,7 @@ func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 			d.sendPendingQueries(x)
 		}
 	})
-	actions, frame := pipeline.Of(d.env.Tables).QueryAsPod(route, l.port, query)
+	actions, frame := pipeline.Of(d.env.State).QueryAsPod(route, l.port, query)
 	d.caller.PacketOut(route.Port, actions, frame)
 	return true
 }

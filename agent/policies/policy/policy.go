@@ -26,18 +26,16 @@ import (
 	"towtank/agent/reads"
 	"towtank/agent/selection"
 	"towtank/agent/state"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // enforcer turns network policies into flows. It holds the derived tables from which these flows are rendered, and
 // implements state.Judge.
 type enforcer struct {
 	*state.State
-	env      *tables.Env
+	env      *concern.Env
 	pipeline func() *pipeline.Node
 
 	// members is keyed by namespace/name for Pods on other nodes, and by the names from localMembers for local
@@ -100,13 +98,13 @@ var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindNo
 // policies have synced. The parameter dump has all objects found on the node. If the switch restarts before the
 // policies have synced, the old flows are reinstalled together with the Pods' flows. The first rendering replaces them
 // in one bundle.
-func Restore(env *tables.Env, dump []datapath.Object) {
+func Restore(env *concern.Env, dump []datapath.Object) {
 	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
 		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
 			f, is := o.(*openflow.Flow)
 			return !is || !unit.IsGuardCookie(f.Cookie())
 		}))
-	node := private.Of(pipeline.Of(env.Tables))
+	node := pipeline.Of(env.State)
 	destinations := map[uint32][]netip.Addr{}
 	for _, o := range dump {
 		a, ids := node.RulesOfDestination(o)
@@ -114,13 +112,13 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 			destinations[id] = append(destinations[id], a)
 		}
 	}
-	reads.Replace(state.Of(env).FormerRuleDestinations, destinations)
+	reads.Replace(env.FormerRuleDestinations, destinations)
 }
 
 // Bind sets up the enforcement of network policies. It creates the tables that are derived from the policies, and
 // registers with c the functions that compute the policy flows.
-func Bind(c *concern.Concern, env *tables.Env) {
-	s := state.Of(env)
+func Bind(c *concern.Concern, env *concern.Env) {
+	s := env.State
 	e := &enforcer{
 		State: s, env: env, pipeline: concern.Pipeline(env), members: reads.NewTable[string, *member](s.Graph),
 		selectedBy: reads.Over(s.Graph, map[string][]string{}, func(_, _ []string) bool { return false }),
@@ -142,24 +140,24 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	addresses := e.derivePeers()
 	s.Judge = e
 
-	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
+	c.Bind(unit.PolicyTables, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderTables,
 		Spares: e.canStartWithoutPeers})
-	concern.Bind(c, unit.Shortcuts, concern.Units[string]{
+	c.Bind(unit.Shortcuts, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderShortcuts})
-	concern.Bind(c, unit.PodPolicy, concern.Units[string]{
+	c.Bind(unit.PodPolicy, concern.Units[string]{
 		Keys: concern.In(e.subjectPods.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPod})
-	concern.Bind(c, unit.PolicyRule, concern.Units[string]{
+	c.Bind(unit.PolicyRule, concern.Units[string]{
 		Keys: concern.In(e.rules.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderRule,
 		About: policyOfRule})
-	concern.Bind(c, unit.PolicyPorts, concern.Units[string]{
+	c.Bind(unit.PolicyPorts, concern.Units[string]{
 		Keys: concern.In(e.byPorts.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPorts})
-	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
+	c.Bind(unit.PolicyAddress, concern.Units[netip.Prefix]{
 		Keys: concern.In(e.byNetwork.Keyed, addresses), Needs: sources, Waits: e.missingPeerSource,
 		Render: e.renderAddress, Allocate: e.updatePodMatched})
-	concern.Bind(c, unit.PolicyDomain, concern.Units[unit.Way]{
+	c.Bind(unit.PolicyDomain, concern.Units[unit.Way]{
 		Keys: concern.In(e.domainMatches.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderDomain,
 		Realised: func(way unit.Way) { s.Names.Opened(way) }})
-	concern.Bind(c, unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.generations.Keyed), Needs: sources,
+	c.Bind(unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.generations.Keyed), Needs: sources,
 		Render: d.render})
 }

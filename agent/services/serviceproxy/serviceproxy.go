@@ -37,7 +37,7 @@ type Decision struct {
 }
 
 // Decide returns the proxy of a Service that has a ClusterIP.
-func Decide(cfg *config.Config, svc *corev1.Service) Decision {
+func Decide(cfg *config.Settings, svc *corev1.Service) Decision {
 	name, isLabelled := svc.Labels[Label]
 	_, isHeadless := svc.Labels[corev1.IsHeadlessService]
 	namesService := func(entry string) bool {

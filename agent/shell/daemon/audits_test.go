@@ -32,7 +32,7 @@ type wrapper = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agen
 // newAuditTrigger installs an auditTrigger in the options of node. other is a further wrapper of the seams.
 func newAuditTrigger(node *realNode, other wrapper) *auditTrigger {
 	a := &auditTrigger{ended: make(chan time.Time, 1)}
-	node.options.Settings.AuditEvery = auditEvery.String()
+	node.options.Settings.AuditEvery = auditEvery
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, h func(any)) (agent.Seams, func(any)) {
 		a.queue = q
 		a.Clock = s.Clock

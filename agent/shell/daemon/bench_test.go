@@ -26,8 +26,8 @@ import (
 	"towtank/agent"
 	"towtank/agent/apis/kubernetes"
 	"towtank/agent/boundary"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
-	"towtank/agent/shell/daemon"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
 	"towtank/sim/kube"
@@ -38,7 +38,7 @@ const benchServiceCIDRs = "serviceCIDRs: [10.96.0.0/16]"
 // newBenchNode is like newNode, but the agent has the default settings.
 func newBenchNode(b *testing.B, name string) *realNode {
 	node := newNode(b, name)
-	settings, err := daemon.ReadSettings(node.file(b, "settings.yaml", benchServiceCIDRs))
+	settings, err := settings.Read(node.file(b, "settings.yaml", benchServiceCIDRs))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
@@ -43,7 +43,7 @@ func (n *node) openSwitch(ctx context.Context, uplink string) (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.sw.Close)
-	n.postSynced(tables.FactPorts)
+	n.postSynced(state.Ports)
 	return nil
 }
 
@@ -72,7 +72,7 @@ func (n *node) openKernel() (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.kernel.Close)
-	n.postSynced(tables.FactLinks, tables.FactAddresses)
+	n.postSynced(state.Links, state.Addresses)
 	return nil
 }
 

@@ -28,18 +28,18 @@ import (
 	"towtank/agent/apis/kubernetes"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/config/settings"
 	"towtank/agent/pipeline"
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
-	"towtank/lib/private"
 )
 
 // Options configures Run, Preflight and Uninstall.
 type Options struct {
 	Node     string
-	Settings *Settings
+	Settings *settings.File
 	// Netns names the node's network namespace. If it is empty, the namespace of the process is used.
 	Netns string
 	// Bridge is the OVS bridge, which the agent does not create. Database, OpenFlow and Control are the paths of the
@@ -231,9 +231,9 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
 		PacketOut: n.packetOut, Random: secureRandom,
 	}
-	private.Of(&seams).KubeProxy = private.Of(n.kernel).KubeProxy()
-	private.Of(&seams).WatchRouter = n.routerWatcher(ctx)
-	private.Of(&seams).ScanConntrack = n.scanConntrack
+	seams.KubeProxy = n.kernel.KubeProxy()
+	seams.WatchRouter = n.routerWatcher(ctx)
+	seams.ScanConntrack = n.scanConntrack
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness = gossip.SetReadiness
 		seams.SendHandover = gossip.SendHandover
@@ -291,7 +291,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	if err != nil {
 		return nil, err
 	}
-	if n.o.Settings.file().ReplacesKubeProxy() {
+	if n.o.Settings.ReplacesKubeProxy() {
 		go inspector.ServeProxyHealth(ctx, shell.ProxyHealthAddress, 10*time.Second, n.o.Log)
 		if !n.o.Settings.RemoveKubeProxyRules {
 			go reportKubeProxy(ctx, n.listTables, n.lacks, n.o.Log)

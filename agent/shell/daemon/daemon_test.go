@@ -32,6 +32,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
 	"towtank/agent/cnicall"
+	"towtank/agent/config/settings"
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
 	"towtank/agent/shell/daemon"
@@ -241,7 +242,7 @@ func newNode(t testing.TB, name string) *realNode {
 	dir := t.TempDir()
 	return &realNode{node, api, url, daemon.Options{
 		Node: "n1", Netns: name, Bridge: "br-int",
-		Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}},
+		Settings: defaultSettings(),
 		Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
 		Socket: filepath.Join(dir, "cni.sock"), StatusSocket: filepath.Join(dir, "agent.sock"),
 		MetricsAddress: freeAddress(t),
@@ -579,4 +580,10 @@ func TestProxyAllTunesConntrack(t *testing.T) {
 			t.Errorf("proxyAll %t: the timeouts are %v, want %s", c.proxyAll, got, c.want)
 		}
 	}
+}
+
+func defaultSettings() *settings.File {
+	file := &settings.File{Settings: settings.Defaults()}
+	file.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}
+	return file
 }

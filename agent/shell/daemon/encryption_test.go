@@ -5,21 +5,22 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/agent/config/settings"
 	"towtank/datapath"
 )
 
 func TestEncryptionIsRefused(t *testing.T) {
-	required := &Settings{Encryption: "required", ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
-	hybrid := &Settings{Encryption: "preferred", TrafficMode: "hybrid"}
-	offloaded := &Settings{Encryption: "required", HardwareOffload: true}
-	if err := required.file().Validate(); err != nil {
+	required := &settings.File{Encryption: "required", ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
+	hybrid := &settings.File{Encryption: "preferred", TrafficMode: "hybrid"}
+	offloaded := &settings.File{Encryption: "required", HardwareOffload: true}
+	if err := required.Validate(); err != nil {
 		t.Error(err)
 	}
 	for want, err := range map[string]error{
-		"allowed are off, preferred, required": (&Settings{Encryption: "true"}).file().Validate(),
-		"needs trafficMode encap":              hybrid.file().Validate(),
-		"needs clusterCIDRs":                   (&Settings{Encryption: "required"}).file().Validate(),
-		"hardwareOffload":                      offloaded.file().Validate(),
+		"allowed are off, preferred, required": (&settings.File{Encryption: "true"}).Validate(),
+		"needs trafficMode encap":              hybrid.Validate(),
+		"needs clusterCIDRs":                   (&settings.File{Encryption: "required"}).Validate(),
+		"hardwareOffload":                      offloaded.Validate(),
 		"found the datapath netdev":            checkDatapath(required, datapath.Features{Datapath: "netdev"}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

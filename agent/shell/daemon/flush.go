@@ -6,7 +6,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 )
 
 // hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead
@@ -29,8 +28,8 @@ func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error
 // too, so that ovs-vswitchd does not have to print them.
 func (n *node) scanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	if n.sw.Features().Datapath == modes.KernelDatapath {
-		private.Of(n.kernel).ScanConntrack(r, visit, done)
+		n.kernel.ScanConntrack(r, visit, done)
 	} else {
-		ctscan.Split(private.Of(n.sw).ScanConntrack, private.Of(n.kernel).ScanConntrack)(r, visit, done)
+		ctscan.Split(n.sw.ScanConntrack, n.kernel.ScanConntrack)(r, visit, done)
 	}
 }

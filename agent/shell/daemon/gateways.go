@@ -19,7 +19,6 @@ import (
 	"towtank/agent/shell/ping"
 	"towtank/agent/state"
 	"towtank/datapath/openflow"
-	"towtank/lib/private"
 )
 
 // gateways pings the gateway addresses of other nodes through the tunnel. Such a ping passes the other node's switch,
@@ -114,7 +113,7 @@ func (g *gateways) pingByPacketOut(to gateway) (replied, isSent bool) {
 	tunnelID := rand.Uint32N(tunnelIDs)
 	return ping.AnswersBy(from, to.addr, func(id uint16) error {
 		request := membership.SwitchPing{From: from, To: to.addr, Peer: to.transport, ID: id, TunnelID: tunnelID}
-		actions, frame := private.Of(ports).PingThroughTunnel(request)
+		actions, frame := ports.PingThroughTunnel(request)
 		return g.packetOut(ports.GW, actions, frame)
 	}), true
 }
@@ -124,7 +123,7 @@ func (n *node) currentPipeline() *pipeline.Node {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	result := make(chan *pipeline.Node, 1)
-	if n.q.Do(ctx, func() { result <- pipeline.Of(n.loop.Env().Tables) }) {
+	if n.q.Do(ctx, func() { result <- pipeline.Of(n.loop.Env().State) }) {
 		return <-result
 	}
 	return nil

@@ -48,17 +48,10 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	if !ok {
 		addr, _ = cfg.Transport(true)
 	}
-	timeout, rejoin, err := o.Settings.file().Members()
-	if err != nil {
-		return nil, nil, err
-	}
-	grace, err := o.Settings.file().Grace()
-	if err != nil {
-		return nil, nil, err
-	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
+		Timeout: cfg.MemberTimeout, Grace: cfg.AgentGrace, Rejoin: cfg.MemberRejoin,
+		Readiness: boundary.Recovering, Witness: n.witnesses.probe,
 		PingThroughSwitch: n.gateways.ping,
 	}, handle, o.Log)
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"towtank/agent/boundary/restart"
 	"towtank/agent/config"
 	"towtank/agent/config/nodeconfig"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
 	"towtank/datapath/linux"
 )
@@ -29,7 +30,7 @@ import (
 // version of that Node. It retries most failures until ctx ends, for example while the Node has no Pod CIDRs. It fails
 // at once if settings.File.Validate rejects the settings, or if the API server denies access to the Node.
 func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Config, uint64, error) {
-	if err := o.Settings.file().Validate(); err != nil {
+	if err := o.Settings.Validate(); err != nil {
 		return nil, 0, err
 	}
 	var cidrs []netip.Prefix
@@ -67,8 +68,8 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 
 // configOf builds and validates the agent's configuration from the given settings and Node. The function find
 // returns the local links that have one of the Node's addresses, and list returns the addresses of a link.
-func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find, list nodeconfig.List) (*config.Config, error) {
-	c := s.file().Config()
+func configOf(s *settings.File, node *corev1.Node, find nodeconfig.Find, list nodeconfig.List) (*config.Config, error) {
+	c := &config.Config{Settings: s.Settings}
 	node, err := nodeconfig.WithOwnAddresses(node, list)
 	if err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/config/nodeconfig"
+	"towtank/agent/config/settings"
 )
 
 // machine has an IPv4 and an IPv6 address on eth0, and one of each on eth1.
@@ -84,7 +85,7 @@ func TestUplinkAndMTU(t *testing.T) {
 		{name: "no Pod CIDR", ips: "172.18.0.11", err: "no spec.podCIDRs"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := configOf(&Settings{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine, noAddresses)
+			got, err := configOf(&settings.File{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine, noAddresses)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) {
 					t.Fatalf("%v, want %q", err, c.err)
@@ -158,14 +159,11 @@ func TestOutdated(t *testing.T) {
 // Invalid settings fail the start at once, without retries.
 func TestSettingsAreCheckedFirst(t *testing.T) {
 	for _, c := range []struct {
-		s    Settings
+		s    settings.File
 		want string
 	}{
-		{Settings{TunnelType: "gre"}, `tunnelType "gre": allowed are geneve, vxlan`},
-		{Settings{MTU: 500}, "mtu 500: allowed are 1280 to 65535"},
-		{Settings{MemberTimeout: "5"}, `memberTimeout "5"`},
-		{Settings{AgentGrace: "5"}, `agentGrace "5"`},
-		{Settings{AuditEvery: "1ms"}, "auditEvery"},
+		{settings.File{TunnelType: "gre"}, `tunnelType "gre": allowed are geneve, vxlan`},
+		{settings.File{MTU: 500}, "mtu 500: allowed are 1280 to 65535"},
 	} {
 		_, _, err := nodeConfig(t.Context(), Options{Node: "n1", Settings: &c.s}, nil)
 		if err == nil || !strings.Contains(err.Error(), c.want) {

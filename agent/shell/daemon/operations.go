@@ -14,7 +14,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/kubeproxy"
-	"towtank/lib/private"
 )
 
 // operations counts the loop's calls to the node that have no result yet, for shell.Report.Operations. It leaves out
@@ -58,11 +57,10 @@ func (o *operations) track(s *agent.Seams) {
 	if list := s.AntreaProtections; list != nil {
 		s.AntreaProtections = func(done func([]string, error)) { list(untilResult(o, done)) }
 	}
-	more := private.Of(s)
-	more.KubeProxy = countedKubeProxy{more.KubeProxy, o}
-	more.WatchRouter = o.untilFirstProbe(more.WatchRouter)
-	scan := more.ScanConntrack
-	more.ScanConntrack = func(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
+	s.KubeProxy = countedKubeProxy{s.KubeProxy, o}
+	s.WatchRouter = o.untilFirstProbe(s.WatchRouter)
+	scan := s.ScanConntrack
+	s.ScanConntrack = func(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 		scan(r, visit, o.untilDone(done))
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
-	"towtank/lib/private"
 )
 
 // slowHost leaves the result of an announcement to the test.
@@ -45,13 +44,13 @@ func TestARouterWatchCountsUntilItsFirstResult(t *testing.T) {
 	var o operations
 	var seams agent.Seams
 	var report func(routerprobe.Result)
-	private.Of(&seams).WatchRouter = func(_ routerprobe.NextHop, _ time.Duration, r func(routerprobe.Result)) func() {
+	seams.WatchRouter = func(_ routerprobe.NextHop, _ time.Duration, r func(routerprobe.Result)) func() {
 		report = r
 		return func() {}
 	}
 	o.track(&seams)
 	watch := func() (stop func()) {
-		return private.Of(&seams).WatchRouter(routerprobe.NextHop{}, time.Second, func(routerprobe.Result) {})
+		return seams.WatchRouter(routerprobe.NextHop{}, time.Second, func(routerprobe.Result) {})
 	}
 
 	stopUnanswered := watch()

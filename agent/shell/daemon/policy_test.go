@@ -12,13 +12,12 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"towtank/agent/shell"
-	"towtank/agent/shell/daemon"
 	"towtank/sim/kube"
 )
 
 // withPolicies sets the networkPolicy mode of the node's agent.
 func (node *realNode) withPolicies(mode string) {
-	node.options.Settings.NetworkPolicy = daemon.Mode(mode)
+	node.options.Settings.NetworkPolicy = mode
 	node.options.Dynamic = dynamic.NewForConfigOrDie(node.api.RESTConfig("n1", node.url))
 }
 

@@ -9,6 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"towtank/agent/config"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/datapath/modes"
@@ -120,8 +122,8 @@ func kernelChecksTCPWindows() bool {
 // checkDatapath returns an error if the node cannot provide the encryption that the settings request. If the settings
 // use tunnels and Open vSwitch has the kernel datapath, it also returns an error if a kernel module for the tunnels is
 // missing. s may be nil.
-func checkDatapath(s *Settings, f datapath.Features) error {
-	c := cmp.Or(s, &Settings{}).file().Config()
+func checkDatapath(s *settings.File, f datapath.Features) error {
+	c := config.Config{Settings: cmp.Or(s, &settings.File{}).Settings}
 	if c.Encrypts() {
 		if err := checkEncryption(f); err != nil {
 			return fmt.Errorf("encryption %s: %w", c.Encryption, err)
@@ -131,7 +133,7 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 	if f.Datapath != modes.KernelDatapath || !c.HasTunnel() {
 		return nil
 	}
-	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
+	return errors.Join(notrack.check(), checkTunnelModule(c.TunnelType))
 }
 
 // checkEncryption returns an error unless the node has the kernel datapath and the wireguard module.

@@ -15,6 +15,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
+
+	"towtank/agent/config/settings"
 )
 
 func TestServiceCIDRs(t *testing.T) {
@@ -39,7 +41,7 @@ func TestServiceCIDRs(t *testing.T) {
 				{Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"192.0.2.0/24"}}},
 			}}, c.answer
 		})
-		o := Options{Settings: &Settings{}, Kube: api}
+		o := Options{Settings: &settings.File{}, Kube: api}
 		if err := yaml.UnmarshalStrict([]byte("serviceCIDRs: "+cmp.Or(c.set, "[]")), o.Settings); err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/agent/shell/daemon"
+	"towtank/agent/config/settings"
 )
 
 func TestUnknownSetting(t *testing.T) {
@@ -17,7 +17,7 @@ func TestUnknownSetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = `settings.yaml: unknown setting "traficMode"; did you mean "trafficMode"?`
-	if _, err := daemon.ReadSettings(path); err == nil || !strings.HasSuffix(err.Error(), want) {
+	if _, err := settings.Read(path); err == nil || !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("found %v, want %s", err, want)
 	}
 }

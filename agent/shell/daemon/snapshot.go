@@ -23,7 +23,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, switchErr error) {
 			n.kernel.Dump(func(onHost []datapath.Object, hostErr error) {
 				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
-				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
+				taken = snapshot.Of(n.loop.Env().State, append(objects, onHost...))
 				if n.loop.Observed() { // so that a dry run of the agent renders the same flows
 					taken.Config.FlowLog = config.FlowLogAll
 				}

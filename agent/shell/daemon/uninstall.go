@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
 	"towtank/datapath"
 )
@@ -25,7 +26,7 @@ const uninstallConnectTimeout = 10 * time.Second
 // Uninstall removes the flows, ports, routes, rules, addresses and state files that agents have created on the node.
 // Running Pods lose their network. No agent may be running. Uninstall returns an error if objects remain.
 func Uninstall(ctx context.Context, o Options) error {
-	o.Settings = &Settings{} // the cleanup does not depend on the settings
+	o.Settings = &settings.File{} // the cleanup does not depend on the settings
 	n := &node{o: o, q: shell.NewQueue(), dispatch: func(any) {}}
 	defer n.close()
 	connectCtx, cancel := context.WithTimeout(ctx, uninstallConnectTimeout)

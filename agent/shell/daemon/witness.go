@@ -19,7 +19,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
 // witnesses tracks the default routers and the API servers. The agent probes these machines to tell whether its own
@@ -97,7 +97,7 @@ func (w *witnesses) observe(ev any) {
 	defer w.mu.Unlock()
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		w.addressesByNode[e.Key] = tables.NodeAddresses(o)
+		w.addressesByNode[e.Key] = state.NodeOf(o).Addresses
 	case *discoveryv1.EndpointSlice:
 		w.servers = nil
 		for _, endpoint := range o.Endpoints {

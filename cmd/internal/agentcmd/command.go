@@ -22,6 +22,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/cnicall"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
 	"towtank/agent/shell/daemon"
 	"towtank/cmd/internal/logflag"
@@ -142,7 +143,7 @@ func preflight() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(c.Context(), limit)
 			defer cancel()
-			settings, err := daemon.ReadSettings(f.settings)
+			settings, err := settings.Read(f.settings)
 			if err != nil {
 				return err
 			}
@@ -202,7 +203,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	if f.gossipPort == 0 {
 		return errors.New("--gossip-port 0: allowed are 1 to 65535")
 	}
-	settings, err := daemon.ReadSettings(f.settings)
+	settings, err := settings.Read(f.settings)
 	if err != nil {
 		return err
 	}

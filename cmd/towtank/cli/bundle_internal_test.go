@@ -29,7 +29,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/config/settings"
 	"towtank/agent/inspect/snapshot"
 	"towtank/datapath"
 	"towtank/internal/diagnose/bundle"
@@ -178,7 +177,7 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 			GossipPort: 10351,
 		},
 	}
-	settings.Copy(&s.Config, new(w.Options()))
+	s.Config.Settings = w.Options().Settings
 	s.Config.ServiceCIDRs = lang.DefaultOptions().ServiceCIDRs[:1]
 	s.Config.Defaults()
 	for _, other := range w.Nodes() {

@@ -25,7 +25,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/inspect/snapshot"
 	"towtank/agent/shell"
-	"towtank/lib/private"
 	"towtank/lib/slow"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -218,9 +217,9 @@ func agentSnapshot(n *sim.Node) ([]byte, error) {
 	if !n.Online() || !n.AgentRuns() || !n.SwitchUp() {
 		return nil, errors.New("the agent does not answer")
 	}
-	loop := private.Of(n).Loop().(*agent.Loop)
-	taken := snapshot.Of(loop.Env().Tables, append(n.Switch().DumpAll(), n.Netns().Dump()...))
-	taken.Networks = private.Of(n.Netns()).Networks()
+	loop := n.Loop().(*agent.Loop)
+	taken := snapshot.Of(loop.Env().State, append(n.Switch().DumpAll(), n.Netns().Dump()...))
+	taken.Networks = n.Netns().Networks()
 	return json.Marshal(taken)
 }
 
@@ -238,7 +237,7 @@ func scrape(t *testing.T, w *sim.World) (series []string) {
 		go queue.Run(t.Context())
 		inspector := &shell.Inspector{
 			Queue:   queue,
-			Subject: private.Of(n).Loop().(*agent.Loop),
+			Subject: n.Loop().(*agent.Loop),
 			Cluster: shell.NewCluster(queue, nil, nil, nil, nil, logr.Discard()),
 			Journal: shell.NewJournal(nil),
 		}

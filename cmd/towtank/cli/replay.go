@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/lib/escape"
-	"towtank/lib/private"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/judge/invariant"
@@ -328,10 +327,10 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			}
 			fmt.Fprintf(t.err, "%d steps, of %d up to the failure, after %d runs%s\n%s\n", small.Steps, small.From,
 				small.Runs, how, strings.TrimSpace(small.Finding.String()))
-			if why := private.Of(&small.Finding).Text; why != "" {
+			if why := small.Finding.Text; why != "" {
 				fmt.Fprintln(t.err, report.Sentence(why))
 			}
-			fmt.Fprint(t.err, opinionNotes[private.Of(&small.Finding).Opinion])
+			fmt.Fprint(t.err, opinionNotes[small.Finding.Opinion])
 			if out != "" {
 				return writeFile(out, text)
 			}

@@ -15,7 +15,7 @@ import (
 	"towtank/scenarios/lang"
 	"towtank/scenarios/museum/mutant"
 	"towtank/scenarios/runner"
-	"towtank/scenarios/spec"
+	"towtank/scenarios/spec/backend"
 	"towtank/scenarios/spec/slowmachine"
 	"towtank/tank"
 	"towtank/tank/suite"
@@ -30,7 +30,7 @@ func Run(t *testing.T, name string) {
 		prepareMutantRun(t)
 	}
 	if isSlowMachine() {
-		spec.On(slowmachine.Run, true)
+		backend.Run = slowmachine.Run
 	}
 	if os.Getenv("GOGC") == "" { // less garbage collection saves a third of the run time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
@@ -87,10 +87,10 @@ func prepareMutantRun(t *testing.T) {
 	if !suite.Simulated() {
 		t.Fatalf("%s works only in the simulator", mutant.Variable)
 	}
-	spec.On(func(f *lang.File, o runner.Options, observer runner.Observer) (runner.End, error) {
+	backend.Run = func(f *lang.File, o runner.Options, observer runner.Observer) (runner.End, error) {
 		o.NoInvariants = true
 		return runner.Run(f, o, observer)
-	}, true)
+	}
 	ginkgo.BeforeSuite(func() {
 		gomega.RegisterFailHandler(func(message string, callerSkip ...int) {
 			ginkgo.AddReportEntry(mutant.Assertion)

@@ -10,16 +10,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/inspect/snapshot"
 	"towtank/agent/pipeline"
 	"towtank/agent/pods/podinterface"
-	"towtank/agent/tables"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -30,19 +27,16 @@ import (
 	"towtank/sim/dryrun"
 )
 
-// apiObjects holds the API objects of a cluster, decoded into the types that the agent uses.
-type apiObjects struct {
-	tables.Tables
-	slices          map[string]*discoveryv1.EndpointSlice
-	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
-}
+// apiObjects holds the API objects of a cluster, decoded into the types that the agent uses. Pods has the Pods of all
+// nodes.
+type apiObjects dryrun.Objects
 
 func (a *apiObjects) add(kind string, data []byte) error {
 	switch kind {
 	case boundary.KindService:
 		return decodeInto(&a.Services, data)
 	case boundary.KindEndpointSlice:
-		return decodeInto(&a.slices, data)
+		return decodeInto(&a.Slices, data)
 	case boundary.KindNode:
 		return decodeInto(&a.Nodes, data)
 	case boundary.KindPod:
@@ -60,7 +54,7 @@ func (a *apiObjects) add(kind string, data []byte) error {
 	case boundary.KindNetworkPolicy:
 		return decodeInto(&a.NetworkPolicies, data)
 	case boundary.KindClusterNetworkPolicy:
-		return decodeInto(&a.clusterPolicies, data)
+		return decodeInto(&a.ClusterPolicies, data)
 	}
 	return nil
 }
@@ -163,15 +157,13 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
-	t := a.Tables
-	t.Cfg = &cfg
-	setMembers(&t, n.members())
-	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
-	t.Pods = maps.Clone(a.Pods)
-	maps.DeleteFunc(t.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
+	objects := dryrun.Objects(*a)
+	objects.Peers = a.Pods
+	objects.Pods = maps.Clone(a.Pods)
+	maps.DeleteFunc(objects.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
 	ops, err := dryrun.Restart(dryrun.Node{
 		Config: &cfg, Features: n.Features, Now: func() time.Time { return time.Time{} }, Switch: n.onSwitch,
-		Host: n.onHost, Facts: n.Facts, Tables: &t, ClusterPolicies: a.clusterPolicies, Peers: a.Pods,
+		Host: n.onHost, Facts: n.Facts, Objects: objects, Members: n.members(),
 	})
 	if err != nil {
 		return nil, err

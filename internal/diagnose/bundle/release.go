@@ -7,8 +7,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/tables"
-	"towtank/lib/private"
 )
 
 // These patterns match the versions of old agents, which assign IP addresses to nodes by older rules. A flag in
@@ -42,18 +40,3 @@ func (n *parsedNode) members() boundary.MembersEvent {
 	return e
 }
 
-// setMembers copies an agent's view of the other agents, such as which nodes are alive, from the event e into t. The
-// tables t are the input from which an agent computes its node's state. setMembers is the inverse of t.Members.
-func setMembers(t *tables.Tables, e boundary.MembersEvent) {
-	t.Alive = e.Alive
-	t.MembersKnown = e.Joined
-	t.EarlierRelease = e.EarlierRelease
-	t.FirstRelease = e.FirstRelease
-	t.HashOnly = e.HashOnly
-	t.Readiness = e.Readiness
-	t.Claims = e.Claims
-	t.WithoutClaims = e.WithoutClaims
-	t.Isolated = e.Isolated
-	t.Unattended = e.Unattended
-	private.Of(t).LastMembers = e
-}

@@ -15,10 +15,10 @@ import (
 
 // agentSettings returns the settings of the cluster's agents, or nil if the bundle does not have them. The argument is
 // the configuration of a running agent, or nil if no node was read. It takes precedence over the ConfigMap, which may
-// have been edited since the agent started, but it lacks some settings, such as memberTimeout.
+// have been edited since the agent started.
 //
 // The second result lists the keys of the ConfigMap that this release cannot read.
-func (b *Bundle) agentSettings(running *config.Config) (file *settings.Settings, ignored []string) {
+func (b *Bundle) agentSettings(running *config.Config) (file *settings.File, ignored []string) {
 	file, ignored = settings.ParseLenient(b.settings)
 	if running == nil {
 		if b.settings == nil || yaml.Unmarshal(b.settings, new(map[string]any)) != nil {
@@ -26,11 +26,20 @@ func (b *Bundle) agentSettings(running *config.Config) (file *settings.Settings,
 		}
 		return file, ignored
 	}
-	configuredCIDRs := file.ServiceCIDRs
-	settings.Copy(file, running)
+	configured := file.Settings
+	file.Settings = running.Settings
+	if running.MemberTimeout == 0 { // agents up to 0.8 do not report these settings
+		file.MemberTimeout = configured.MemberTimeout
+		file.MemberRejoin = configured.MemberRejoin
+		file.AgentGrace = configured.AgentGrace
+		file.WatchByNamespace = configured.WatchByNamespace
+		file.TuneConntrack = configured.TuneConntrack
+		file.HardwareOffload = configured.HardwareOffload
+	}
+	settings.FillDefaults(&file.Settings)
 
-	// An agent fills in these two fields if the settings omit them.
-	file.ServiceCIDRs = configuredCIDRs
+	// An agent fills in the Service CIDRs and the MTU if the settings omit them.
+	file.ServiceCIDRs = configured.ServiceCIDRs
 	computed := *running
 	computed.MTU = 0
 	computed.Defaults()

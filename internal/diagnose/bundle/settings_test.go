@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"testing"
+	"time"
 
 	. "github.com/onsi/gomega"
 
+	"towtank/agent/config"
 	"towtank/agent/config/settings"
 	"towtank/agent/config/settings/settingstest"
 	"towtank/agent/inspect/snapshot"
@@ -27,8 +29,8 @@ const oneNode = `{"apiVersion": "v1", "kind": "List", "items": [
 var oneNodeManifest = lang.Manifest{Name: "cluster.json", Data: []byte(oneNode)}
 
 // bundleWithNode returns a bundle whose node n1 runs with the given settings.
-func bundleWithNode(g Gomega, file *settings.Settings) *Bundle {
-	n := snapshot.Node{Version: version.Source(), Config: *file.Config()}
+func bundleWithNode(g Gomega, file *config.Settings) *Bundle {
+	n := snapshot.Node{Version: version.Source(), Config: config.Config{Settings: *file}}
 	n.Features.Datapath = "system"
 	n.Config.NodeName = "n1"
 	n.Config.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}
@@ -47,15 +49,15 @@ func planWithConfigMap(text string, more ...lang.Manifest) (*plan.Plan, error) {
 	return plan.NewForReal(plan.Real{}, "", append(more, configMap)...)
 }
 
-func simulatedSettings(p *plan.Plan) *settings.Settings {
+func simulatedSettings(p *plan.Plan) *config.Settings {
 	options := p.File.Options("sim")
-	return settings.Of(&options)
+	return &options.Settings
 }
 
 // A changedSetting is a settings file, with its text, that changes one setting.
 type changedSetting struct {
 	*settings.Setting
-	file *settings.Settings
+	file *config.Settings
 	text string
 }
 
@@ -63,7 +65,7 @@ type changedSetting struct {
 var sources = map[string]func(Gomega, changedSetting) (*plan.Plan, error){
 	"a bundle": func(g Gomega, c changedSetting) (*plan.Plan, error) {
 		b := bundleWithNode(g, c.file)
-		if _, nodeHasIt := settings.Fields(c.file.Config())[c.Name]; !nodeHasIt || c.Name == "serviceCIDRs" {
+		if c.Name == "serviceCIDRs" {
 			b.settings = []byte(c.text)
 		}
 		p, err := b.Plan("")
@@ -118,23 +120,23 @@ func TestEachSettingIsHonouredOrReported(t *testing.T) {
 // What an agent computes for itself, such as the MTU, is no setting of the user.
 func TestBundleReportsOnlyWhatWasSet(t *testing.T) {
 	g := NewWithT(t)
-	s := settings.Defaults[settings.Mode]()
+	s := settings.Defaults()
 	s.ProxyAll = true
-	p, err := bundleWithNode(g, s).Plan("")
+	p, err := bundleWithNode(g, &s).Plan("")
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(p.Unsimulated).To(BeEmpty())
 }
 
 func TestRunningAgentOverridesTheBundlesConfigMap(t *testing.T) {
 	g := NewWithT(t)
-	b := bundleWithNode(g, &settings.Settings{})
+	b := bundleWithNode(g, &config.Settings{})
 	b.settings = []byte("{strictEgress: true, exceptCIDRs: [10.0.0.0/8], memberTimeout: 20s, ofALaterRelease: 1}")
 	p, err := b.Plan("")
 	g.Expect(err).NotTo(HaveOccurred())
 	simulated := simulatedSettings(p)
 	g.Expect(simulated.StrictEgress).To(BeFalse())
 	g.Expect(simulated.ExceptCIDRs).To(BeEmpty())
-	g.Expect(simulated.MemberTimeout).To(Equal("20s"))
+	g.Expect(simulated.MemberTimeout).To(Equal(20 * time.Second))
 	g.Expect(p.Assumptions).To(ContainElement(HaveSuffix("have no effect: ofALaterRelease")))
 }
 

@@ -23,7 +23,7 @@ import (
 func (a *apiObjects) staleSlices() map[string]string {
 	listed := map[string][]string{}
 	pods := map[string][]*corev1.Pod{}
-	for _, s := range a.slices {
+	for _, s := range a.Slices {
 		if s.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io" {
 			continue
 		}

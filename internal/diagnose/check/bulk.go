@@ -40,7 +40,7 @@ func sendBulk(from dialer, f peer.Flow) error {
 // full-size packets. The text suggests which offload features of the network cards to turn off.
 func (f *clusterState) whyBulkFailed(t *probe) string {
 	features := "tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"
-	if f.settings.TrafficMode == string(config.NoEncap) || f.encrypts() { // the card sees no tunnel
+	if f.settings.TrafficMode == config.NoEncap || f.encrypts() { // the card sees no tunnel
 		features = "tso off gro off"
 	}
 	return fmt.Sprintf("single packets go from Pods on %s to Pods on %s, but %d kB of TCP do not (%s): the offload of "+

@@ -143,7 +143,7 @@ func (j diagnosis) whyService(t *probe, service string) string {
 // names the protocol and the UDP port that a firewall must allow, as in "Geneve (UDP port 6081)".
 func (f *clusterState) describeTransport() string {
 	switch {
-	case f.settings.TrafficMode != "" && f.settings.TrafficMode != string(config.Encap):
+	case f.settings.TrafficMode != "" && f.settings.TrafficMode != config.Encap:
 		return "packets with addresses of Pods"
 	case f.encrypts():
 		return fmt.Sprintf("WireGuard (UDP port %d)", config.WireGuardPort)

@@ -33,7 +33,7 @@ type clusterState struct {
 	agents            map[string]*corev1.Pod // by node
 	noAgent           error                  // set if the cluster has no agent at all
 	events            []corev1.Event         // recent Events about Nodes
-	settings          settings.Settings
+	settings          settings.File
 	egress            []v1beta1.Egress
 	apiAddrs          []netip.AddrPort            // addresses of the Service default/kubernetes
 	balancers         []corev1.Service            // the Services of type LoadBalancer
@@ -56,7 +56,7 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 		return nil, f.noAgent
 	}
 	// If the settings cannot be read, explanations assume the default settings.
-	f.settings = *settings.Defaults[settings.Mode]()
+	f.settings.Settings = settings.Defaults()
 	if f.noAgent == nil {
 		m, err := core.ConfigMaps(f.agentOrAny("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err == nil {

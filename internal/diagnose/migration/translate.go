@@ -159,7 +159,7 @@ func (t *Translation) apply(r rule, key string, value any) {
 	}
 	next := maps.Clone(t.Settings)
 	next[r.setting] = converted
-	parsed, err := settings.Parse[settings.Mode]([]byte(asJSON(next)))
+	parsed, err := settings.Parse([]byte(asJSON(next)))
 	if err == nil {
 		err = parsed.Validate()
 	}

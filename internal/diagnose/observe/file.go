@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/observe/flowrecord"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 	"towtank/lib/escape"
 )
 
@@ -16,7 +16,7 @@ func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	file := flowrecord.File{Filter: f.String(), APIServer: o.apiServer}
 	for _, n := range o.nodes {
 		file.Nodes = append(file.Nodes, flowrecord.Node{Name: n.Name, Unread: "it has no agent, or was not asked",
-			Addresses: tables.NodeAddresses(n), PodCIDRs: tables.NodePodCIDRs(n)})
+			Addresses: state.NodeOf(n).Addresses, PodCIDRs: state.NodeOf(n).PodCIDRs})
 	}
 	var counts []flowrecord.Count
 	for _, a := range answers {

@@ -14,7 +14,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/observe/flowrecord"
-	"towtank/agent/tables"
+	"towtank/agent/state"
 )
 
 // Objects indexes a cluster's API objects, to map IP addresses to Pods, workloads and nodes.
@@ -69,10 +69,10 @@ func decodeAndAdd[T any](data []byte, to func(*T)) error {
 
 func (o *Objects) addNode(n *corev1.Node) {
 	o.nodes = append(o.nodes, n)
-	for _, a := range tables.NodeAddresses(n) {
+	for _, a := range state.NodeOf(n).Addresses {
 		o.nodeByIP[a] = n.Name
 	}
-	for _, cidr := range tables.NodePodCIDRs(n) {
+	for _, cidr := range state.NodeOf(n).PodCIDRs {
 		o.nodeByIP[config.GatewayOf(cidr)] = n.Name
 	}
 }
@@ -188,7 +188,7 @@ func (o *Objects) Nodes() (names []string) {
 
 func (o *Objects) inPodNetwork(a netip.Addr) bool {
 	return slices.ContainsFunc(o.nodes, func(n *corev1.Node) bool {
-		return slices.ContainsFunc(tables.NodePodCIDRs(n), func(p netip.Prefix) bool { return p.Contains(a) })
+		return slices.ContainsFunc(state.NodeOf(n).PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 	"towtank/agent/egress/egressuse"
 	"towtank/lib/escape"
 	"towtank/lib/lists"
-	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -103,7 +103,7 @@ func (x *preparation) explainNoEgress(selecting []*v1beta1.Egress, pod *corev1.P
 			x.whyNotApplied(e, pod, to)))
 	}
 	if notes == nil && !pod.Spec.HostNetwork && !x.isExcepted(to) {
-		_, notes = (&reason.Cluster{Objects: x.world.Kube}).Egresses()
+		_, notes = (&explain.Cluster{Objects: x.world.Kube}).Egresses()
 	}
 	x.Notes = append(x.Notes, notes[:min(len(notes), maxIdleEgresses)]...)
 }

@@ -27,8 +27,8 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 	}
 	for _, name := range []string{"skipServices", "proxyLoadBalancerIPs"} {
 		s := settings.Lookup(name)
-		if real := p.Real.Settings; real != nil && !settings.SameValue(s.Value(real), s.TankDefault()) {
-			options = append(options, lang.Setting{Key: name, Value: settings.Format(s.Value(real))})
+		if real := p.Real.Settings; real != nil && !settings.SameValue(s.Value(&real.Settings), s.TankDefault()) {
+			options = append(options, lang.Setting{Key: name, Value: settings.Format(s.Value(&real.Settings))})
 		}
 	}
 	if options == nil {
@@ -156,7 +156,7 @@ func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*s
 // proxyOf returns the proxy that serves the Service in the simulated cluster.
 func (x *preparation) proxyOf(svc *corev1.Service) serviceproxy.Decision {
 	options := x.world.Options()
-	return serviceproxy.Decide(settings.Of(&options).Config(), svc)
+	return serviceproxy.Decide(&options.Settings, svc)
 }
 
 func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset {

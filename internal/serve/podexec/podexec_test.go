@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/scenarios/spec"
 	"towtank/sim"
 )
@@ -39,10 +41,28 @@ const objects = `
 	  - {name: b, image: agnhost, args: [porter], env: [{name: SERVE_SCTP_PORT_9003, value: x}]}
 `
 
+// inWorld runs the scenario lines, applies the manifest, and calls inspect once the cluster has settled.
+func inWorld(t *testing.T, lines, manifest string, inspect func(*sim.World)) {
+	t.Helper()
+	text := lines + "apply <<EOF\n" + strings.TrimSpace(strings.ReplaceAll(manifest, "\n\t", "\n")) + "\nEOF\nsettle\n"
+	f, err := lang.Parse("test.scenario", []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	options := runner.Options{Seed: 1, NoEnd: true, Live: func(l *runner.Live) { inspect(l.World()) }}
+	if report := spec.Check(f, options, 1); report != "" {
+		t.Fatal(report)
+	}
+}
+
 func TestCommands(t *testing.T) {
-	s := spec.New(t).Nodes("n1", "n2").Pod("default/web", "n1", "app=web", "ip=10.10.1.9").Pod("default/a", "n1")
-	s.Pod("default/mute", "n1", "app=mute").Pod("kube-system/dns", "n1", "app=dns", "serve=53/udp")
-	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
+	const machines = `nodes n1 n2
+pod default/web node=n1 app=web ip=10.10.1.9
+pod default/a node=n1
+pod default/mute node=n1 app=mute
+pod kube-system/dns node=n1 app=dns serve=53/udp
+`
+	inWorld(t, machines, objects, func(w *sim.World) {
 		for command, want := range map[string]Result{
 			"a /agnhost connect web:80 --timeout=3s --protocol=tcp": {},
 			"a /agnhost connect --timeout 1s web.default:81":        {Stderr: "REFUSED", Status: 1},
@@ -99,8 +119,8 @@ func TestPoliciesCutOffNamesWithoutADNSService(t *testing.T) {
 	    egress: [{ports: [{port: 53, protocol: UDP}],
 	      to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]}}
 `
-	s := spec.New(t).Nodes("n1").Pod("default/open", "n1", "app=open").Pod("default/mute", "n1")
-	s.Apply(objects).Settle().Inspect(1, func(w *sim.World) {
+	const machines = "nodes n1\npod default/open node=n1 app=open\npod default/mute node=n1\n"
+	inWorld(t, machines, objects, func(w *sim.World) {
 		for pod, status := range map[string]int{"default/open": 0, "default/mute": 1} {
 			if got := Run(w, pod, []string{"nslookup", "web"}); got.Status != status {
 				t.Errorf("%s: want status %d, got %+v", pod, status, got)
@@ -118,8 +138,8 @@ func TestRulesWithDomainNamesAreNotSimulated(t *testing.T) {
 	    {action: Accept, to: [{domainNames: [api.example.com]}]},
 	    {action: Deny, to: [{networks: [172.18.0.0/16]}]}]}}
 `
-	s := spec.New(t).Nodes("n1").External("api.example.com").External("www.example.com").Pod("default/a", "n1")
-	s.Apply(policy).Settle().Inspect(1, func(w *sim.World) {
+	const machines = "nodes n1\nexternal api.example.com\nexternal www.example.com\npod default/a node=n1\n"
+	inWorld(t, machines, policy, func(w *sim.World) {
 		for host, want := range map[string]string{"api.example.com": "not simulated", "www.example.com": "(28)"} {
 			if got := Run(w, "default/a", []string{"curl", host + ":8080"}); !strings.Contains(got.Stderr, want) {
 				t.Errorf("%s: want %q, got %+v", host, want, got)

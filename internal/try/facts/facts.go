@@ -40,7 +40,7 @@ type Facts struct {
 	// has no external host.
 	OutsideClient *model.Client
 	// AgentConfig has the settings of the simulated agents.
-	AgentConfig *config.Config
+	AgentConfig *config.Settings
 	// Exposed has the workloads that are exposed outside the cluster by a Service, a route or a host port.
 	Exposed map[*model.Workload]bool
 

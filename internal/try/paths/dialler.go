@@ -20,7 +20,6 @@ import (
 	"sync"
 
 	"towtank/agent/config"
-	"towtank/agent/config/settings"
 	"towtank/internal/try/expect"
 	"towtank/internal/try/facts"
 	"towtank/internal/try/judge"
@@ -28,7 +27,7 @@ import (
 	"towtank/internal/try/names"
 	"towtank/internal/try/plan"
 	"towtank/internal/try/policy"
-	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
 	"towtank/sim"
@@ -98,7 +97,7 @@ type Dialler struct {
 
 	live      *runner.Live
 	World     *sim.World
-	explainer *reason.Cluster
+	explainer *explain.Cluster
 	Nodes     []*sim.Node // the nodes that can be dialled
 	sources   map[*model.Pod]*sim.Source
 	// Outside is the external host on the network of the nodes. internet is a host that has an address in each region.
@@ -164,7 +163,7 @@ func (c *Dialler) Read(from model.Source) {
 	c.sources = map[*model.Pod]*sim.Source{}
 	c.Nodes = nil
 	options := c.World.Options()
-	c.Facts.AgentConfig = settings.Of(&options).Config()
+	c.Facts.AgentConfig = &options.Settings
 	c.explainer = c.explainerOf(c.Cluster)
 	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
 	for _, name := range c.Cluster.NodeNames {
@@ -205,10 +204,6 @@ func (c *Dialler) NeedsSwitches() bool {
 }
 
 // explainerOf returns an explainer for the given objects, with the settings of the simulated agents.
-func (c *Dialler) explainerOf(objects reason.Objects) *reason.Cluster {
-	return &reason.Cluster{
-		Objects:        objects,
-		SharedSettings: c.Facts.AgentConfig.SharedSettings,
-		StrictEgress:   c.Facts.AgentConfig.StrictEgress,
-	}
+func (c *Dialler) explainerOf(objects explain.Objects) *explain.Cluster {
+	return &explain.Cluster{Settings: *c.Facts.AgentConfig, Objects: objects}
 }

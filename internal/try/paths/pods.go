@@ -26,7 +26,7 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 // listeners returns the ports that p declares. For a hostNetwork Pod, it omits the tunnel port and the agents' gossip
 // port, which only nodes use.
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
-	tunnel := map[string]uint16{modes.TunnelGeneve: 6081, modes.TunnelVXLAN: 4789}[c.World.Options().Tunnel]
+	tunnel := map[string]uint16{modes.TunnelGeneve: 6081, modes.TunnelVXLAN: 4789}[c.World.Options().TunnelType]
 	for _, q := range p.Ports {
 		isForNodes := q.Port == gossipPort || (q.Protocol == corev1.ProtocolUDP && q.Port == tunnel)
 		if !p.Network.HostNetwork || !isForNodes {
@@ -158,7 +158,7 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 		case c.Cluster.Unknown[p.Node] != "":
 			known[p] = c.onUnknownNode(p)
 		case len(p.Addresses) == 0 && p.DeletionTimestamp == nil && w.Assumed == nil:
-			why := c.explainer.Unready(p.Pod)
+			why := c.explainer.Unready(p.Pod).Text
 			known[p] = facts.Because(facts.Unreached, "Pod %s %s", p.Key, why)
 			known[p].Key, known[p].Subject = "Pod "+why, p.Key
 		case len(p.Addresses) > 0 && l.Dialled.Protocol != "":

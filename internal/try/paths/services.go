@@ -164,7 +164,7 @@ func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, 
 	}
 	why.Text = func() string {
 		return fmt.Sprintf("%s %s: %s", svc.ID, problem, cmp.Or(c.mismatch(svc, port, index),
-			c.explainer.WithoutEndpoint(svc.Service, port)))
+			c.explainer.WithoutEndpoint(svc.Service, port).Text))
 	}
 	return why
 }

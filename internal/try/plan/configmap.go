@@ -57,12 +57,12 @@ func (p *Plan) preferIPv6() {
 
 // parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, the result is not
 // nil, and has the settings that could still be read.
-func parseSettings(o *object) (*settings.Settings, error) {
+func parseSettings(o *object) (*settings.File, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
-		return settings.Defaults[settings.Mode](), errors.New("is required")
+		return &settings.File{Settings: settings.Defaults()}, errors.New("is required")
 	}
-	s, err := settings.Parse[settings.Mode]([]byte(text))
+	s, err := settings.Parse([]byte(text))
 	if err == nil {
 		err = s.Validate()
 	}
@@ -79,8 +79,8 @@ func parseSettings(o *object) (*settings.Settings, error) {
 // checkNodes returns an error if an agent would reject the settings s on any Node of the input. For each Node that can
 // run an agent, it checks the setting clusterCIDRs, which matters only with encryption. Those CIDRs must then contain
 // the Node's Pod CIDRs, and must not overlap the Node's addresses or the Service CIDRs.
-func (p *Plan) checkNodes(s *settings.Settings) error {
-	c := s.Config()
+func (p *Plan) checkNodes(s *settings.File) error {
+	c := config.Config{Settings: s.Settings}
 	if err := c.ValidateClusterCIDRs(); err != nil {
 		return err
 	}

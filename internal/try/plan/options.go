@@ -19,13 +19,13 @@ type UnsimulatedSetting struct {
 
 // useSettings gives the simulated agents the settings in file, and reports each one that they cannot have. It leaves
 // out networkPolicy, for which readSettings combines all sources.
-func (p *Plan) useSettings(file *settings.Settings) {
+func (p *Plan) useSettings(file *settings.File) {
 	for _, note := range file.RetiredNotes {
 		p.assume("%s", note)
 	}
 	for i := range settings.Table {
 		s := &settings.Table[i]
-		value := s.Value(file)
+		value := s.Value(&file.Settings)
 		switch {
 		case s.Name == policyOption:
 		case s.Name == "proxyAll" && file.ServiceProxyName != "":

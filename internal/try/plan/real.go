@@ -19,7 +19,7 @@ import (
 // settings and the datapath state in a support bundle.
 type Real struct {
 	// Settings are the agents' settings, or nil if they are unknown. Datapath is lang.Kernel or lang.Userspace.
-	Settings *settings.Settings
+	Settings *settings.File
 	Datapath string
 	// KubeProxy is set if the agents run without proxyAll, and IPVS if a node has the link of kube-proxy's IPVS mode.
 	KubeProxy, IPVS bool

@@ -12,7 +12,7 @@ func (r *Real) SetServed(given lang.Option) {
 	r.Served = true
 	r.Datapath = o.Datapath
 	r.OnLink = o.OnLink
-	r.Settings = settings.Of(&o)
+	r.Settings = &settings.File{Settings: o.Settings}
 	r.KubeProxy = !o.ProxyAll
 	if !file.Sets("serviceCIDRs") {
 		r.Settings.ServiceCIDRs = nil // lang.Options has the simulator's own networks

@@ -51,7 +51,7 @@ func (p *Plan) readSettings() {
 	before := config.PolicyEnforce
 	if p.Real.Settings != nil {
 		p.useSettings(p.Real.Settings)
-		before = settings.Format(policySetting.Value(p.Real.Settings))
+		before = settings.Format(policySetting.Value(&p.Real.Settings.Settings))
 		p.setOption(policySetting, before)
 	}
 	found := p.findSettings()

@@ -21,7 +21,7 @@ import (
 	"towtank/internal/try/finding"
 	"towtank/internal/try/model"
 	"towtank/internal/try/plan"
-	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/judge/explain"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner/balancer"
 	"towtank/sim"
@@ -174,7 +174,7 @@ func (r *runner) object(w *workload) any {
 func (r *runner) unreadyReason(w *workload) string {
 	for _, pod := range r.podsOf(w) {
 		if !model.IsReady(pod) {
-			why := (&reason.Cluster{Objects: r.world.Kube}).Unready(pod)
+			why := (&explain.Cluster{Objects: r.world.Kube}).Unready(pod).Text
 			return fmt.Sprintf("Pod %s/%s %s", pod.Namespace, pod.Name, cmp.Or(why, "is not ready"))
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
-	"towtank/agent/config/settings"
 	"towtank/agent/services/serviceproxy"
 	"towtank/internal/try/model"
 	"towtank/scenarios/runner/balancer"
@@ -91,7 +90,7 @@ func (t *traffic) dial(svc *service, drained string) {
 	}
 	w := t.r.world
 	options := w.Options()
-	if proxy := serviceproxy.Decide(settings.Of(&options).Config(), svc.Service); proxy.Proxy != serviceproxy.Agent {
+	if proxy := serviceproxy.Decide(&options.Settings, svc.Service); proxy.Proxy != serviceproxy.Agent {
 		t.r.addFinding(Finding{
 			Service: svc.key(),
 			Kind:    NotTested,

@@ -71,29 +71,14 @@ type End struct {
 
 // Cluster holds the API objects and the agent settings from which explanations are derived.
 type Cluster struct {
-	config.SharedSettings
+	config.Settings
 
-	Objects      Objects
-	ServiceCIDRs []netip.Prefix
-	// NetworkPolicy is the agents' networkPolicy setting; "" means enforce.
-	NetworkPolicy string
-	// StrictEgress is the agents' strictEgress setting.
-	StrictEgress bool
-	// SkipServices is the agents' skipServices setting.
-	SkipServices []string
-	// NoSNAT is the agents' noSNAT setting.
-	NoSNAT bool
+	Objects Objects
 	// LacksKubeProxy is set if the agents have proxyAll=false, but no kube-proxy runs.
 	LacksKubeProxy bool
-
-	names func(client, server netip.Addr) netpol.Names
-}
-
-// WhyWithNames is like Why, but also evaluates policy rules with domain names. The caller supplies resolvedNames, which
-// must return the domain names for which a client has received a server's address from DNS.
-func (c Cluster) WhyWithNames(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) failure.Reason {
-	c.names = resolvedNames
-	return c.Why(x)
+	// Names returns the domain names for which a client has received a server's address from DNS. If it is nil, policy
+	// rules with domain names are not evaluated.
+	Names func(client, server netip.Addr) netpol.Names
 }
 
 // Why explains the outcome of the connection x in a sentence without a final full stop. It returns no reason if it

@@ -23,7 +23,7 @@ func (c *Cluster) enforces() bool {
 // If the policies in the API allow the connection, it gives one of two other causes: the namespace's policies may
 // exceed their size limit, or the node has not caught up with the API.
 func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) failure.Reason {
-	s := netpol.Read(c.Objects).WithNames(c.names)
+	s := netpol.Read(c.Objects).WithNames(c.Names)
 	seen := s.Connection(d)
 	r := s.Denial(d.Direction, seen)
 	if r == nil && s.MayExceedBudget(d.Direction, seen) {
@@ -95,7 +95,7 @@ type Denial struct {
 // denials. The caller supplies resolvedNames, which must return the domain names for which a client has received a
 // server's address from DNS.
 func (c Cluster) Denial(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) Denial {
-	c.names = resolvedNames
+	c.Names = resolvedNames
 	s, paths := c.endpointPaths(x)
 	d := Denial{Endpoints: len(paths)}
 	for _, w := range paths {
@@ -112,7 +112,7 @@ func (c Cluster) Denial(x Connection, resolvedNames func(client, server netip.Ad
 // endpointPaths reads the network policies from the API. It returns them, together with one path for each endpoint that
 // the connection could reach. Both results are nil if no policy is enforced.
 func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Path) {
-	s = netpol.Read(c.Objects).WithNames(c.names)
+	s = netpol.Read(c.Objects).WithNames(c.Names)
 	if s == nil || !c.enforces() {
 		return nil, nil
 	}
@@ -151,7 +151,7 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 // rules that allow the connection, or the rule that should have denied it. It returns no reason if it finds no such
 // rule.
 func (c *Cluster) explainPermitted(x Connection) failure.Reason {
-	s := netpol.Read(c.Objects).WithNames(c.names)
+	s := netpol.Read(c.Objects).WithNames(c.Names)
 	if s == nil || !x.At.IsValid() {
 		return failure.Reason{}
 	}

@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"towtank/agent/config/settings"
 	"towtank/agent/services/serviceproxy"
 	"towtank/lib/spelling"
 	"towtank/scenarios/judge/failure"
@@ -142,7 +141,7 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 }
 
 func (c *Cluster) proxyOf(svc *corev1.Service) serviceproxy.Decision {
-	return serviceproxy.Decide(settings.Of(c).Config(), svc)
+	return serviceproxy.Decide(&c.Settings, svc)
 }
 
 // explainSkipped explains that the agents do not serve the Service.

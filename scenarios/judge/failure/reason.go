@@ -39,7 +39,7 @@ func (c Cause) Textf(format string, args ...any) Reason {
 // Found reports whether a reason is known.
 func (r Reason) Found() bool { return r.Cause.Kind != Unknown }
 
-// Details is the private part of the result of a step.
+// Details are the typed facts about the result of a step, from which its explanation is printed.
 type Details struct {
 	Reason Reason
 	// Unserved is set if the step's connections failed, and only the absent kube-proxy would have served them. It is

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"sync"
 
-	"towtank/lib/private"
 	"towtank/sim"
 	"towtank/sim/journey"
 )
@@ -21,11 +20,9 @@ type Result struct {
 	// Flow is the connection that had the wrong result, or nil if the check was not about a connection.
 	Flow *sim.Flow
 
-	//lint:ignore U1000 private.Of uses it
-	resultPart
+	Symptom
 }
 
-type resultPart = private.Part[Symptom]
 
 // Symptom distinguishes violations of one invariant, without names and addresses. The shrinker compares it.
 type Symptom struct {
@@ -78,7 +75,7 @@ func (f *Failure) Result(r *Rule) Result {
 		detail += "; the expectation is from " + f.Model
 	}
 	result := Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
-	*private.Of(&result) = Symptom{Rule: r, Fate: f.Fate}
+	result.Symptom = Symptom{Rule: r, Fate: f.Fate}
 	return result
 }
 

@@ -421,7 +421,7 @@ func (v *View) Schedule() map[netip.Addr]Place {
 				minUsed++
 			}
 		}
-		if v.Options.NoFailback || v.Unready { // younger addresses may have been placed first
+		if !v.Options.Failback || v.Unready { // younger addresses may have been placed first
 			minUsed = 0
 			maxUsed = total - len(c.ips)
 		}

@@ -19,7 +19,7 @@ import (
 // IPs.
 func (v *View) IsDirect(svc *corev1.Service) bool {
 	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
-	if v.Options.DSR {
+	if v.Options.LoadBalancerMode == modes.LoadBalancerDSR {
 		return !strings.EqualFold(mode, modes.LoadBalancerNAT)
 	}
 	return strings.EqualFold(mode, modes.LoadBalancerDSR) && len(svc.Spec.ExternalIPs) == 0

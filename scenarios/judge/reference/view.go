@@ -29,25 +29,10 @@ const (
 	Reject Verdict = "reject"
 )
 
-// Options holds the cluster-wide settings that the model depends on. Most fields mirror settings of the agent.
+// Options holds the cluster-wide settings that the model depends on.
 type Options struct {
-	config.SharedSettings
+	config.Settings
 
-	ProxyAll                 bool
-	ProxyLoadBalancerIPs     bool
-	SkipServices             []string       // Services that nodes do not proxy, as namespace/name or ClusterIP
-	NodePortAddresses        []netip.Prefix // networks in which node ports are served; empty means all
-	ExceptCIDRs              []netip.Prefix // destinations to which no Egress applies
-	ServiceCIDRs             []netip.Prefix
-	MaxEgressIPsPerNode      int
-	NoFailback, StrictEgress bool
-	// Tunnelled is set if all Pod traffic between nodes is tunnelled. A Pod address then never appears on the nodes'
-	// network outside a tunnel.
-	Tunnelled bool
-	// NoSNAT is set if a Pod without an Egress may leave its node with its own address.
-	NoSNAT bool
-	// DSR is set if direct server return is the default load balancer mode.
-	DSR bool
 	// Machines are the networks in which nodes and other hosts may have addresses: the nodes' subnets, and any other
 	// addresses of the nodes.
 	Machines []netip.Prefix
@@ -55,6 +40,10 @@ type Options struct {
 	// limit. Zero means that the limit is never reached.
 	MostAddresses int
 }
+
+// Tunnelled reports whether all Pod traffic between nodes is tunnelled. A Pod address then never appears on the nodes'
+// network outside a tunnel.
+func (o *Options) Tunnelled() bool { return o.TrafficMode == config.Encap }
 
 // View holds the Kubernetes objects and the gossip membership that one node has received. Its methods compute how that
 // node should handle traffic. The field Node names that node, which the comments of the methods call "this node". The

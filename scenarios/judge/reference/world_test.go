@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 )
 
 // world is the View of node n1 in a cluster of three nodes, with methods that add objects to it.
@@ -21,7 +22,7 @@ func newWorld() *world {
 		Options: &Options{
 			ProxyAll: true, ProxyLoadBalancerIPs: true,
 			ServiceCIDRs:        []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-			MaxEgressIPsPerNode: 255, Tunnelled: true,
+			MaxEgressIPsPerNode: 255, TrafficMode: config.Encap, Failback: true,
 		},
 		Services: map[string]*corev1.Service{}, Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
 		Nodes: map[string]*corev1.Node{}, Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{},

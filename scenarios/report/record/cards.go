@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"towtank/lib/private"
 	"towtank/sim"
 	"towtank/sim/underlay"
 )
 
 // routerThings returns the routers of the networks that have a link of their own.
 func routerThings(w *sim.World) (routers []Thing) {
-	for _, nw := range private.Of(w).SeparateNetworks() {
+	for _, nw := range w.SeparateNetworks() {
 		routers = append(routers, Thing{
 			ID:   KindRouter + "/" + nw.Name,
 			Kind: KindRouter,
@@ -25,7 +24,7 @@ func routerThings(w *sim.World) (routers []Thing) {
 // cardsOf describes the second card of a node. It also returns the node's problem, if that card has no link, or if the
 // node cannot reach the router of the card's network.
 func cardsOf(w *sim.World, n *sim.Node) (cards []Card, problem string) {
-	for _, nw := range private.Of(w).SeparateNetworks() {
+	for _, nw := range w.SeparateNetworks() {
 		if !slices.Contains(nw.Nodes, n.Name()) {
 			continue
 		}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"towtank/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 	"towtank/scenarios/runner"
@@ -162,7 +161,7 @@ func (r *Recorder) Step(s runner.Step) {
 	r.Run.Steps = append(r.Run.Steps, Step{
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
 		Got: s.Got, Detail: s.Detail, Why: s.Why,
-		Lost: [2]int64{int64(private.Of(&s).FirstLoss), int64(private.Of(&s).LastLoss)},
+		Lost: [2]int64{int64(s.FirstLoss), int64(s.LastLoss)},
 		Gaps: gapsOf(&s),
 	})
 	if s.Outcome == runner.Info && len(s.Trace) > 0 {
@@ -183,7 +182,7 @@ func (r *Recorder) Step(s runner.Step) {
 }
 
 func gapsOf(s *runner.Step) (gaps []Gap) {
-	all := private.Of(s).Gaps
+	all := s.Gaps
 	for _, g := range all[:min(len(all), maxGaps)] {
 		gaps = append(gaps, Gap{From: int64(g.From), To: int64(g.To), Open: !g.Ended, Why: g.Why})
 	}

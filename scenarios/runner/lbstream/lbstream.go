@@ -17,7 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
-	"towtank/lib/private"
 	"towtank/scenarios/runner/balancer"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -55,10 +54,10 @@ type StopFunc func() []Sample
 // Simulated adapts a stream of the simulator to the given node. It makes the stream send only after the writes of that
 // node's agent, because sending to every node after every write would cost time in proportion to the nodes squared.
 func Simulated(s *sim.Stream, node *sim.Node) StopFunc {
-	private.Of(s).Node = node
+	s.Node = node
 	return func() (samples []Sample) {
 		s.Stop()
-		for _, worst := range private.Of(s).Worst {
+		for _, worst := range s.Worst {
 			samples = append(samples, Sample(worst))
 		}
 		return samples

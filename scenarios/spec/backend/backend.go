@@ -1,5 +1,5 @@
 // Package backend selects where the scenarios of a test process run: in the simulator, or on another backend such as
-// netns. spec.On sets Run.
+// netns. Use of package towtank/e2e/suites sets Run.
 package backend
 
 import (

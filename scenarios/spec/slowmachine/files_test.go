@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"towtank/e2e/netns"
-	"towtank/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 	"towtank/scenarios/runner"
@@ -56,7 +55,7 @@ func TestFilesOnSlowMachine(t *testing.T) {
 // failuresOfSpeed returns the steps of f that fail on the slow machine, but not on a fast one. A step fails on both if
 // it needs a command that only real nodes have, such as nft.
 func failuresOfSpeed(f *lang.File, opts runner.Options) []runner.Step {
-	private.Of(&opts).SurviveInvalidSteps = true
+	opts.SurviveInvalidSteps = true
 	opts.NoInvariants = true
 	var slow, fast failedSteps
 	_, _ = slowmachine.Run(f, opts, &slow) // the Observer receives the step of an error

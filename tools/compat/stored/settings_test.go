@@ -29,7 +29,7 @@ var chosenSettings = map[string]types.GomegaMatcher{
 	"0.8.0": haveSettings("enforce", true, false),
 }
 
-func haveSettings(networkPolicy settings.Mode, strictEgress, failback bool) types.GomegaMatcher {
+func haveSettings(networkPolicy string, strictEgress, failback bool) types.GomegaMatcher {
 	return And(
 		HaveField("NetworkPolicy", networkPolicy),
 		HaveField("StrictEgress", strictEgress),
@@ -38,15 +38,14 @@ func haveSettings(networkPolicy settings.Mode, strictEgress, failback bool) type
 
 // expectSettings reads a settings file as an agent does, and checks its values.
 func expectSettings(g Gomega, version string, text []byte) {
-	file, err := settings.Parse[settings.Mode](text)
+	file, err := settings.Parse(text)
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(file.Validate()).To(Succeed())
 	expectRetiredNotes(g, version, file.RetiredNotes)
 
-	config := file.Config()
-	config.Defaults()
-	g.Expect(settings.Of(config)).To(chosenSettings[version])
-	g.Expect(config.Tunnel).To(Equal("geneve"))
+	config := file.Settings
+	g.Expect(config).To(chosenSettings[version])
+	g.Expect(config.TunnelType).To(Equal("geneve"))
 	g.Expect(config.ProxyAll).To(Equal(version >= "0.2.0"))
 	if version == "0.1.0" {
 		g.Expect(fmt.Sprint(config.ServiceCIDRs)).To(Equal("[10.96.0.0/16]"))

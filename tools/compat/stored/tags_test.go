@@ -9,7 +9,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/config/settings"
+	"towtank/agent/config"
 	"towtank/agent/inspect/snapshot"
 	"towtank/agent/observe/flowrecord"
 	"towtank/scenarios/report/record"
@@ -23,7 +23,7 @@ func TestStoredFieldsHaveJSONNames(t *testing.T) {
 		reflect.TypeFor[record.Run](),
 		reflect.TypeFor[flowrecord.File](),
 		reflect.TypeFor[flowrecord.Record](),
-		reflect.TypeFor[settings.Settings](),
+		reflect.TypeFor[config.Settings](),
 		reflect.TypeFor[v1beta1.Egress](),
 		reflect.TypeFor[v1beta1.EgressGroup](),
 		reflect.TypeFor[v1beta1.ExternalIPPool](),

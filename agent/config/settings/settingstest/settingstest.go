@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"testing"
 
+	"towtank/agent/config"
 	"towtank/agent/config/settings"
 )
 
 // Changed returns a valid settings file, and its text, in which the setting s has a value other than usual.
-func Changed(t *testing.T, s *settings.Setting, usual any) (*settings.Settings, string) {
+func Changed(t *testing.T, s *settings.Setting, usual any) (*config.Settings, string) {
 	t.Helper()
 	text := fmt.Sprintf("%s: %s\n", s.Name, s.Example)
 	switch {
@@ -20,24 +21,12 @@ func Changed(t *testing.T, s *settings.Setting, usual any) (*settings.Settings, 
 	case s.Type.Kind == settings.Bool:
 		text = fmt.Sprintf("%s: %t\n", s.Name, usual == false)
 	}
-	file, err := settings.Parse[settings.Mode]([]byte(text))
+	file, err := settings.Parse([]byte(text))
 	if err == nil {
 		err = file.Validate()
 	}
 	if err != nil {
 		t.Fatalf("the Example of the setting %s is invalid: %v", s.Name, err)
 	}
-	return file, text
-}
-
-// TurnOnDefaults turns on the bools that are on by default, in a struct that carries settings, such as a *sim.Options.
-func TurnOnDefaults(carrier any) {
-	file := settings.Of(carrier)
-	fields := settings.Fields(file)
-	for _, s := range settings.Table {
-		if s.Type.Kind == settings.Bool {
-			*fields[s.Name].Pointer().(*bool) = s.Value(file) == true || s.Default == true
-		}
-	}
-	settings.Copy(carrier, file)
+	return &file.Settings, text
 }

@@ -112,7 +112,7 @@ func (c *Owners) recordOwners() {
 		c.stable = true
 		c.podsUnchanged = true
 	}
-	if !c.stable || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
+	if !c.stable || (c.cluster.Options.Failback && !c.allArePreferred()) {
 		return
 	}
 	previous := c.owners
@@ -183,8 +183,8 @@ func (c *Owners) ownerOf(
 	}
 	timeout := c.world.Options().MemberTimeout
 	// The other agents test a node's switch in hybrid mode too.
-	isTestedInHybrid := c.world.Options().Traffic == "hybrid" && !c.world.Options().PlainUplinks
-	if c.cluster.Options.Tunnelled || isTestedInHybrid {
+	isTestedInHybrid := c.world.Options().TrafficMode == "hybrid" && !c.world.Options().PlainUplinks
+	if c.cluster.Options.Tunnelled() || isTestedInHybrid {
 		timeout = max(timeout, c.cluster.AgentGrace())
 	}
 	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),

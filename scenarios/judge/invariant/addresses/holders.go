@@ -133,7 +133,7 @@ func (s *snapshot) check(nodes []invariant.NodeState) {
 	}
 	if invariant.Quiet(s.cluster) {
 		s.checkCordoned()
-		if !s.view.Options.NoFailback {
+		if s.view.Options.Failback {
 			s.checkSpread()
 		}
 		s.checkEgressStatuses()

@@ -9,7 +9,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/reference"
@@ -153,7 +152,7 @@ func (l *Liveness) victimOf(n *sim.Node, ip netip.Addr) string {
 	}
 	// A standby that hears the holder may have a reason to replace it.
 	view := c.View(holder)
-	if !c.Options.NoFailback || !c.Connected(n, holder) || l.placementUnchangedFor() < dropTime ||
+	if c.Options.Failback || !c.Connected(n, holder) || l.placementUnchangedFor() < dropTime ||
 		!mayKeep(view, view.Schedule(), holder, ip) {
 		return ""
 	}
@@ -322,7 +321,7 @@ func (l *Liveness) judgeSecondCopy(ip netip.Addr, holders []*sim.Node) invariant
 	}
 	able := 0
 	for _, n := range holders {
-		if !CannotRemove(l.cluster, n) && !private.Of(n).WritesFail() {
+		if !CannotRemove(l.cluster, n) && !n.WritesFail() {
 			able++
 		}
 	}
@@ -338,5 +337,5 @@ func (l *Liveness) judgeSecondCopy(ip netip.Addr, holders []*sim.Node) invariant
 // not running, is still starting, receives no gossip, or fails to change addresses.
 func CannotRemove(c *history.Cluster, n *sim.Node) bool {
 	starting := !n.Heard() && (!n.SwitchUp() || !hasCurrentWatches(n))
-	return !n.AgentRuns() || starting || c.CutOff(n) || !c.Trusted(n) || private.Of(n).WritesFail(effects.Address)
+	return !n.AgentRuns() || starting || c.CutOff(n) || !c.Trusted(n) || n.WritesFail(effects.Address)
 }

@@ -121,7 +121,7 @@ func (c *Moves) recordHoldings() {
 			egress: eg.Name, generation: eg.Generation,
 		}
 		options := c.world.Options()
-		if options.Datapath == modes.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
+		if options.Datapath == modes.KernelDatapath && options.TrafficMode != config.NoEncap {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
 					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/reference"
@@ -45,7 +44,7 @@ func (l *Liveness) judgeRelease(
 	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
-	if private.Of(holder).SeesOlderLevel() { // All agents then place addresses by the rules of that release.
+	if holder.SeesOlderLevel() { // All agents then place addresses by the rules of that release.
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	var lost string
@@ -72,7 +71,7 @@ func (l *Liveness) isFull(view *reference.View, node string, ip netip.Addr) bool
 			held++
 		}
 	}
-	return view.Options.NoFailback && held+roomNeeded(view, ip) > view.Capacity(node)
+	return !view.Options.Failback && held+roomNeeded(view, ip) > view.Capacity(node)
 }
 
 // poolOf returns the pool from which an Egress or a Service in the view has the address ip. It returns nil if there is

@@ -13,7 +13,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/judge/invariant/history"
@@ -57,7 +56,7 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	switch a.Journey.End.(type) {
 	case packet.PoweredOff, packet.Partitioned:
 		last := a.Journey.Hops[len(a.Journey.Hops)-1]
-		_, isRouter := private.Of(w).SeparateNetworks().Named(last.To)
+		_, isRouter := w.SeparateNetworks().Named(last.To)
 		misdirected := a.cluster.IsTransport(last.Dst) && !isRouter &&
 			!slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
 		return !misdirected && a.mayExcuse(last.To, last.Dst)
@@ -163,7 +162,7 @@ const maxRestartDelay = 11 * time.Second
 
 func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool {
-		return !a.cluster.Settled(n) || private.Of(n).AddressChangedWithin(maxRestartDelay)
+		return !a.cluster.Settled(n) || n.AddressChangedWithin(maxRestartDelay)
 	})
 }
 
@@ -289,7 +288,7 @@ func atLeast(kilobits uint32, quantity string) bool {
 }
 
 func (a *Attempt) lackedTunnel() bool {
-	traffic := config.Traffic(a.cluster.World.Options().Traffic)
+	traffic := a.cluster.World.Options().TrafficMode
 	if traffic != config.NoEncap || !a.stayedOnNode() || !a.Journey.EndedInSwitch() {
 		return false
 	}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"towtank/agent/unit"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/judge/invariant/history"
@@ -214,7 +213,7 @@ func (c *Checker) judgeSource(a *Attempt) invariant.Verdict {
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := masqueraded || (byUplink && r.Source == v.Transport(r.To.Is6())) // the address may have just changed
-		noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
+		noSNAT, switched := n.HasSetting(underlay.NoSNAT)
 		if switching := switched && !c.cluster.Settled(n); noSNAT || switching {
 			// The host translates a connection that one Service passes on to another.
 			mayTranslate := switching || len(a.Journey.Translations) > 1
@@ -309,7 +308,7 @@ func plainSources(f sim.Flow) []netip.Addr {
 	pod, to := f.From, f.To
 	exits := history.ExitLinks(pod.Node, to)
 	sources := history.MasqueradeSources(pod.Node, exits, to)
-	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
+	if noSNAT, _ := pod.Node.HasSetting(underlay.NoSNAT); noSNAT {
 		sources = []netip.Addr{pod.Addr(to.Is6())}
 	}
 	client, server := netip.AddrPortFrom(pod.Addr(to.Is6()), f.SPort), netip.AddrPortFrom(to, f.Port)
@@ -318,7 +317,7 @@ func plainSources(f sim.Flow) []netip.Addr {
 
 // sourceAtNode returns the source address with which a Pod without an Egress reaches the address to of another node.
 func sourceAtNode(pod *sim.Source, to netip.Addr) netip.Addr {
-	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
+	if noSNAT, _ := pod.Node.HasSetting(underlay.NoSNAT); noSNAT {
 		return pod.Addr(to.Is6())
 	}
 	for _, ip := range pod.Node.InternalIPs() {

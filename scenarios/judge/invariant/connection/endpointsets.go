@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/trials"
 	"towtank/scenarios/judge/reference"
@@ -94,7 +93,7 @@ func (c *Checker) judgeEndpointSet(ch *choice) invariant.Verdict {
 	for _, b := range branches {
 		endpoint := c.endpointOf(ch, &b)
 		switch {
-		case answer.Sticky && !private.Of(&b).Chosen:
+		case answer.Sticky && !b.Chosen:
 			return invariant.PassBecause("client-has-a-session")
 		case !endpoint.IsValid():
 			return invariant.NotJudged(invariant.NoAnswer)

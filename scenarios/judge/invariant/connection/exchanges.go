@@ -95,7 +95,7 @@ func (a *Attempt) withoutFollowUp() (invariant.Verdict, bool) {
 //   - a load-balancer IP that no machine can have as its own address
 //   - an address from a pool in the nodes' subnet
 func (c *Checker) judgeDSRSource(p *plan, a *Attempt) invariant.Verdict {
-	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
+	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled() && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct {
 		return invariant.PassBecause("no-direct-server-return")
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/sim"
@@ -64,8 +63,8 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 // leftToLinux returns the reason why the agent of node n need not flush the entry e of a Pod without an Egress, even
 // if a new flow would get another source. It returns "" if there is no such reason.
 func leftToLinux(n *sim.Node, e datapath.ConntrackEntry) invariant.Reason {
-	rule := private.Of(n.Netns()).TranslatorOf(e)
-	noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
+	rule := n.Netns().TranslatorOf(e)
+	noSNAT, switched := n.HasSetting(underlay.NoSNAT)
 	isFromAgent := !rule.Foreign && e.Mark == 0 && n.Netns().HasAddress(e.ReplyDst.Addr())
 	switch {
 	case rule.MasqueradedOn != "" && !slices.Contains(history.ExitLinks(n, e.OrigDst.Addr()), rule.MasqueradedOn):

@@ -92,7 +92,7 @@ func podMTU(w *sim.World) int {
 		longest = min(longest, n.UplinkMTU())
 	}
 	options := w.Options()
-	tunnelled := config.Traffic(options.Traffic) != config.NoEncap
+	tunnelled := options.TrafficMode != config.NoEncap
 	if tunnelled && options.V6 {
 		longest -= 70
 	} else if tunnelled {

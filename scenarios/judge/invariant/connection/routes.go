@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/trials"
 	"towtank/scenarios/judge/reference"
@@ -63,7 +62,7 @@ func (c *Checker) routesPastSwitch(machine string, dst netip.Addr) []host.Route 
 	if n == nil {
 		return nil
 	}
-	return private.Of(n.Netns()).ForeignRoutes(dst, AgentRulePriority)
+	return n.Netns().ForeignRoutes(dst, AgentRulePriority)
 }
 
 // endedAtRoute reports whether a request for dst has ended, before any switch saw it, at a route that takes precedence
@@ -87,7 +86,7 @@ func (c *Checker) wasRoutedOn(a *Attempt, nodes []string) bool {
 
 // gatewayRoutes returns the routes of other software on node n that lead to dst by way of a gateway.
 func gatewayRoutes(n *sim.Node, dst netip.Addr) []host.Route {
-	routes := private.Of(n.Netns()).ForeignRoutes(dst, math.MaxUint32)
+	routes := n.Netns().ForeignRoutes(dst, math.MaxUint32)
 	return slices.DeleteFunc(routes, func(r host.Route) bool { return !r.Via.IsValid() })
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/datapath/modes"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/invariant/trials"
@@ -93,7 +94,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 		case at != "" || len(holders) == 0 || !c.cluster.IsEgressIP(to):
 		case !t.Each:
 			at = holders[0]
-		case c.cluster.Options.DSR || c.anyServiceUsesDSR(src.Node):
+		case c.cluster.Options.LoadBalancerMode == modes.LoadBalancerDSR || c.anyServiceUsesDSR(src.Node):
 			return p, unknownEntry // it depends on externalTrafficPolicy
 		}
 	}
@@ -122,7 +123,7 @@ func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
 	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
-		KeepsDestination: c.cluster.Options.DSR || a.Direct}
+		KeepsDestination: c.cluster.Options.LoadBalancerMode == modes.LoadBalancerDSR || a.Direct}
 	if p.src.Pod != "" && c.cluster.Options.StrictEgress && (a.HidesClient || v.Node != p.src.Node.Name()) {
 		d.ForPod(p.src.Pod, p.src.Addr(p.At.Addr().Is6()), c.cluster.View(p.src.Node))
 	}

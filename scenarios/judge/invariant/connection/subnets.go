@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/judge/reference/egressips"
@@ -38,7 +37,7 @@ func (a *Attempt) endedAtMissingCard() bool {
 			awaited = last.Dst
 		}
 	}
-	for _, network := range private.Of(w).SeparateNetworks() {
+	for _, network := range w.SeparateNetworks() {
 		lacksCard := func(name string) bool {
 			n := w.Node(name)
 			return n != nil && len(history.CardsFor(n, awaited)) == 0
@@ -70,7 +69,7 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	w := a.cluster.World
 	return slices.ContainsFunc(w.Holders(ip), func(holder string) bool {
 		vlan, known := a.configuredVLAN(w.Node(holder), ip)
-		return known && !slices.Contains(private.Of(w).VLANsOf(ip), vlan)
+		return known && !slices.Contains(w.VLANsOf(ip), vlan)
 	})
 }
 
@@ -107,7 +106,7 @@ func (a *Attempt) endedOnPoolLink() bool {
 	path := &a.Journey
 	if awaited := path.AwaitedNeighbour(); awaited.IsValid() {
 		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
-			return subnetOf(s).Contains(awaited) && !slices.Contains(private.Of(w).VLANsOf(awaited), int(s.VLAN))
+			return subnetOf(s).Contains(awaited) && !slices.Contains(w.VLANsOf(awaited), int(s.VLAN))
 		})
 	}
 	if path.End != nil || len(path.Hops) == 0 {

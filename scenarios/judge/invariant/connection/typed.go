@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/policy"
 	"towtank/sim"
@@ -75,7 +74,7 @@ func (a *Attempt) endedAtTypedCommand() string {
 		return ""
 	}
 	for _, n := range a.cluster.World.Nodes() {
-		host := private.Of(n.Netns())
+		host := n.Netns()
 		if host.HasTypedOutage(awaited) || (n.Name() == a.Journey.At() && host.HasTypedNextHop(awaited)) {
 			return n.Name()
 		}
@@ -89,11 +88,10 @@ func (a *Attempt) endedAtTypedPod(pod *sim.Source) bool {
 	if pod.NS == nil || !a.cluster.World.Tampered(pod.Pod) {
 		return false
 	}
-	host := private.Of(pod.NS)
 	own := pod.Addr(a.Flow.To.Is6())
-	if host.HasTypedOutage(own) || host.HasTypedMAC(own) {
+	if pod.NS.HasTypedOutage(own) || pod.NS.HasTypedMAC(own) {
 		return true
 	}
 	awaited := a.Journey.AwaitedNeighbour()
-	return awaited.IsValid() && a.Journey.At() == pod.Node.Name() && host.HasTypedNextHop(awaited)
+	return awaited.IsValid() && a.Journey.At() == pod.Node.Name() && pod.NS.HasTypedNextHop(awaited)
 }

@@ -7,7 +7,6 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/judge/invariant/history"
@@ -135,7 +134,7 @@ func (f frame) belongsToCopiedConnection() bool {
 	if !f.hasMachineSource() || !f.mayBeEstablished() {
 		return false
 	}
-	return slices.ContainsFunc(private.Of(f.node).RestoredWithin(maxAddressDelay), func(c datapath.OpenConnection) bool {
+	return slices.ContainsFunc(f.node.RestoredWithin(maxAddressDelay), func(c datapath.OpenConnection) bool {
 		return c.Proto == f.Proto && c.ReplyDst == netip.AddrPortFrom(f.Src, f.SrcPort) &&
 			c.ReplySrc == netip.AddrPortFrom(f.Dst, f.DstPort)
 	})

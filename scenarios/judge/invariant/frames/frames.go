@@ -5,7 +5,6 @@ package frames
 import (
 	"net/netip"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/judge/reference"
@@ -113,14 +112,14 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
-	noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
+	noSNAT, switched := n.HasSetting(underlay.NoSNAT)
 	noSNAT = noSNAT || (switched && !c.cluster.Settled(n))
 	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
 	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
 	case c.rejectsPassingTunnel(n, p):
-	case isPodSource && c.cluster.Options.Tunnelled:
+	case isPodSource && c.cluster.Options.Tunnelled():
 		return "an address of a Pod network leaves the node outside the tunnel", true
 	case isPodSource && e.Answered:
 	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, rejects a packet

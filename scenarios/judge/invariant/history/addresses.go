@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/reference"
 	"towtank/sim"
@@ -121,7 +120,7 @@ func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	if x := c.ExternalAt(a); x != nil {
 		out = append(out, x.Name())
 	}
-	for _, nw := range private.Of(c.World).SeparateNetworks() {
+	for _, nw := range c.World.SeparateNetworks() {
 		if a == nw.Router || a == nw.Gateway() {
 			out = append(out, nw.Name)
 		}

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -91,7 +90,7 @@ func (c *Cluster) recordMachineNetworks() {
 	if c.World.Options().TransportInterface != "" {
 		c.Options.Machines = []netip.Prefix{underlay.Management4, underlay.Management6}
 	}
-	for _, nw := range private.Of(c.World).SeparateNetworks() {
+	for _, nw := range c.World.SeparateNetworks() {
 		if len(nw.Nodes) > 0 {
 			c.Options.Machines = append(c.Options.Machines, nw.CIDR)
 		}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/sim"
 )
 
@@ -41,7 +40,7 @@ func BelongsOnSecondCard(n *sim.Node, ip netip.Addr) bool {
 }
 
 // AgentLinks returns the devices of node n to which its agent has assigned the address ip.
-func AgentLinks(n *sim.Node, ip netip.Addr) []string { return private.Of(n.Netns()).AgentLinks(ip) }
+func AgentLinks(n *sim.Node, ip netip.Addr) []string { return n.Netns().AgentLinks(ip) }
 
 // FiltersOn reports whether the named link of node n would drop packets from source if the agent had changed nothing.
 // That is so if the link has a strict rp_filter, and the host's own routes to source use another card.

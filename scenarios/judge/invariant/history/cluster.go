@@ -13,8 +13,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/config/settings"
-	"towtank/datapath/modes"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/reference"
 	"towtank/sim"
@@ -53,19 +51,14 @@ func New(w *sim.World) *Cluster {
 
 func optionsOf(w *sim.World) *reference.Options {
 	o := w.Options()
-	r := ReferenceOptions(settings.Of(&o), o.V4, o.V6)
+	r := ReferenceOptions(&o.Settings, o.V4, o.V6)
 	r.MostAddresses = o.Thresholds.StandIns
 	return r
 }
 
 // ReferenceOptions returns the options of the reference model for a cluster with the given settings and IP families.
-func ReferenceOptions(s *settings.Settings, v4, v6 bool) *reference.Options {
-	r := &reference.Options{
-		Tunnelled: config.Traffic(s.TrafficMode) == config.Encap,
-		DSR:       s.LoadBalancerMode == modes.LoadBalancerDSR,
-	}
-	settings.Copy(r, s)
-	r.MaxEgressIPsPerNode = max(r.MaxEgressIPsPerNode, 0) // sim.Options has -1 for none
+func ReferenceOptions(s *config.Settings, v4, v6 bool) *reference.Options {
+	r := &reference.Options{Settings: *s}
 	r.ServiceCIDRs = nil
 	for _, p := range s.ServiceCIDRs {
 		if (p.Addr().Is6() && v6) || (p.Addr().Is4() && v4) {

@@ -12,7 +12,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary/routerprobe"
 	"towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -172,7 +171,7 @@ func (l *lacks) mayHaveLost(n *sim.Node, way Way) bool {
 		return HasLost(n, way)
 	}
 	usesCard := func(r host.Route) bool { return r.Via.IsValid() && (way.Card == sim.Uplink || r.Dev == way.Card) }
-	isRouted := slices.ContainsFunc(private.Of(n.Netns()).MainRoutes(netip.PrefixFrom(way.Router, 0)), usesCard)
+	isRouted := slices.ContainsFunc(n.Netns().MainRoutes(netip.PrefixFrom(way.Router, 0)), usesCard)
 	wasRouted := slices.Contains(l.routedWays, way)
 	if isRouted && !wasRouted {
 		l.routedWays = append(l.routedWays, way)
@@ -191,18 +190,18 @@ func (c *Cluster) MayBeOnProbation(n *sim.Node) bool {
 }
 
 func defaultRouterState(n *sim.Node, way Way) routerprobe.Result {
-	return private.Of(n).RouterState(routerprobe.NextHop{Link: way.Card, Router: way.Router})
+	return n.RouterState(routerprobe.NextHop{Link: way.Card, Router: way.Router})
 }
 
 // HasLost reports whether the card of the given way has no link on node n, or its router does not reply.
 func HasLost(n *sim.Node, way Way) bool {
-	if card, _ := private.Of(n.Netns()).CardOf(way.Card); card == "" {
+	if card, _ := n.Netns().CardOf(way.Card); card == "" {
 		return true
 	}
 	if way.Router.IsUnspecified() {
 		return defaultRouterState(n, way) == routerprobe.Silent
 	}
-	return !private.Of(n).Resolves(way.Card, way.VLAN, way.Router)
+	return !n.Resolves(way.Card, way.VLAN, way.Router)
 }
 
 // waysOf returns the ways that the addresses of a pool have on node n, judging by the first address of each range.

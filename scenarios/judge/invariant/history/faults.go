@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"towtank/datapath/modes"
-	"towtank/lib/private"
 	"towtank/sim"
 )
 
@@ -56,7 +55,7 @@ func (c *Cluster) RecordFaults() {
 	now := w.Now()
 	partition := w.Partition()
 	for _, n := range w.Nodes() {
-		if private.Of(n).HasLostLink() {
+		if n.HasLostLink() {
 			partition = append(slices.Clip(partition), []string{n.Name()})
 		}
 	}
@@ -75,7 +74,7 @@ func (c *Cluster) RecordFaults() {
 	for _, n := range w.Nodes() {
 		record := c.faultsOf(n)
 		state := faultState{up: n.Up(), agentRuns: n.AgentRuns(), switchUp: n.SwitchUp(), watchHeld: n.WatchHeld(),
-			writesFail: private.Of(n).WritesFail(), faulty: n.Faulty(), life: n.Life(), handVersion: n.HandVersion(),
+			writesFail: n.WritesFail(), faulty: n.Faulty(), life: n.Life(), handVersion: n.HandVersion(),
 			commands: n.Commands(), skew: n.Clock() - now}
 		if state.writesFail || record.state.writesFail {
 			record.backoffEndsAt = now + maxBackoff

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/lib/private"
 	"towtank/sim"
 	"towtank/sim/journey"
 )
@@ -16,7 +15,7 @@ import (
 // ExitLinks returns the names of the devices by which the routes of other software on node n lead to dst. There are
 // several only if policy rules select different routes. Without such a route, the result is the uplink.
 func ExitLinks(n *sim.Node, dst netip.Addr) (links []string) {
-	for _, r := range private.Of(n.Netns()).ForeignRoutes(dst, math.MaxUint32) {
+	for _, r := range n.Netns().ForeignRoutes(dst, math.MaxUint32) {
 		if r.Dev != "" && !slices.Contains(links, r.Dev) {
 			links = append(links, r.Dev)
 		}
@@ -75,7 +74,7 @@ func ownAddresses(n *sim.Node, link string, v6 bool) (own []netip.Addr) {
 // unknown.
 func HostNATSources(n *sim.Node, links []string, src, dst netip.AddrPort, proto uint8) (sources []netip.Addr) {
 	for _, link := range links {
-		switch to, found := private.Of(n.Netns()).ForeignSourceNAT(src, dst, proto, link); {
+		switch to, found := n.Netns().ForeignSourceNAT(src, dst, proto, link); {
 		case !found:
 		case to.IsValid():
 			sources = append(sources, to)

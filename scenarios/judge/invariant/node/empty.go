@@ -10,7 +10,6 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -154,7 +153,7 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 			return nil, err
 		}
 		for _, name := range settingsOff(n) {
-			w.OnNode(n.Name(), func(added *sim.Node) { private.Of(added).SwitchSetting(name, false) })
+			w.OnNode(n.Name(), func(added *sim.Node) { added.SwitchSetting(name, false) })
 		}
 		added, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
@@ -201,7 +200,7 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 // settingsOff returns the settings that a scenario can switch for one node, and that the agent of n runs without.
 func settingsOff(n *sim.Node) []string {
 	return slices.DeleteFunc([]string{underlay.NoSNAT, underlay.TransportInterface}, func(name string) bool {
-		on, _ := private.Of(n).HasSetting(name)
+		on, _ := n.HasSetting(name)
 		return on
 	})
 }

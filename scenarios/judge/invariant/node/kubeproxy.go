@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/lib/private"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -71,10 +70,10 @@ func (c *Checker) noteKubeProxy(n *sim.Node) {
 // has no kube-proxy beside it.
 func (c *Checker) mayRemoveKubeProxy(n *sim.Node) bool {
 	o := c.world.Options()
-	if !o.RemoveKubeProxyRules || o.NoProxyAll || o.ServiceProxyName != "" {
+	if !o.RemoveKubeProxyRules || !o.ProxyAll || o.ServiceProxyName != "" {
 		return false
 	}
-	if private.Of(n).ProgramName() == "kube-proxy" {
+	if n.ProgramName() == "kube-proxy" {
 		return false
 	}
 	for _, port := range []uint16{10249, 10256} {

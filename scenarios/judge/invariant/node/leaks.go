@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 )
@@ -24,7 +23,7 @@ func (c *Checker) CheckLeaks() {
 }
 
 func (c *Checker) judgeLeaks(n *sim.Node) invariant.Verdict {
-	allocated, stable := private.Of(n).AllocatedAddresses()
+	allocated, stable := n.AllocatedAddresses()
 	if !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
 		return invariant.NotJudged(invariant.Unsettled)
 	}

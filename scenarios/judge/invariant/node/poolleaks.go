@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim/kube"
 )
@@ -54,7 +53,7 @@ func (c *Checker) judgePoolEntry(pool string, entry v1beta1.IPAddressState) inva
 	if n.HasContainerAt(ip) || statusAddresses(n)[ip.String()] {
 		return invariant.Decide(nil)
 	}
-	if _, stable := private.Of(n).AllocatedAddresses(); !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
+	if _, stable := n.AllocatedAddresses(); !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
 		return invariant.NotJudged(invariant.Unsettled)
 	}
 	return leaked(n.Name(), "no container and no Pod has it")

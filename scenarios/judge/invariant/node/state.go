@@ -11,7 +11,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -208,7 +207,7 @@ func (c *Checker) restartFailure(n *sim.Node) (failure *invariant.Failure, takes
 	}
 	c.dryRestarts++
 	late := lateKinds[c.dryRestarts%len(lateKinds)]
-	ops, err := private.Of(n).DryRestartWithLateWatch(late)
+	ops, err := n.DryRestart(late)
 	if err != nil {
 		return invariant.Failf(n.Name(), "a restart would fail: %v", err), false
 	}

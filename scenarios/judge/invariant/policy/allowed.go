@@ -109,7 +109,7 @@ func (c *Checker) egressCandidates(
 	}
 	a := c.cluster.View(n).Dial(reference.Client{Addr: clientAddr, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
-	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.SettledAndConnected(n))):
+	case !c.world.Options().ProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.SettledAndConnected(n))):
 		// The agent ignores the Service, and a proxy on the host picks the endpoint.
 	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || (a.Known && n.Idle()):
 		return []netpol.Connection{endpoint}
@@ -159,7 +159,7 @@ func (c *Checker) ingressCandidates(
 		out = append(out, connectionOf(from.Transport(source.Is6()), dst, f.Proto))
 	}
 	if dst.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
-		c.world.Options().NoProxyAll {
+		!c.world.Options().ProxyAll {
 		// kube-proxy has masqueraded the client before the verdict
 		out = append(out, connectionOf(source, dst, f.Proto))
 	}

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/trials"
 	"towtank/scenarios/judge/reference"
@@ -24,7 +23,7 @@ func PathOf(f sim.Flow) netpol.Path {
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
 	if f.From.Node != nil {
 		w.ClientNode = f.From.Node.Name()
-		w.NoSNAT, _ = private.Of(f.From.Node).HasSetting(underlay.NoSNAT)
+		w.NoSNAT, _ = f.From.Node.HasSetting(underlay.NoSNAT)
 	}
 	return w
 }

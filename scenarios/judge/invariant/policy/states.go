@@ -8,7 +8,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/history"
 	"towtank/sim"
@@ -122,9 +121,9 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 // the last call.
 func (h *stateHistory) followPeerWatches() {
 	l := h.currentLife()
-	if t := l.readReceived(); private.Of(&t).PeerLists != l.peerLists {
+	if t := l.readReceived(); t.PeerLists != l.peerLists {
 		h.endState(undoRecord{peers: l.peers, peerLists: l.peerLists})
-		l.peers, l.peerLists = t.Peers, private.Of(&t).PeerLists
+		l.peers, l.peerLists = t.Peers, t.PeerLists
 		h.peersSyncedAt = h.endedCount
 	}
 }

@@ -1,7 +1,6 @@
 package trials
 
 import (
-	"towtank/lib/private"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/journey"
@@ -12,7 +11,7 @@ import (
 // failure of the given rule.
 func (s *Sender) PeekStreams(rule *invariant.Rule, visit func(*sim.Conn, sim.Flow, sim.Result, journey.Journey)) {
 	s.sending = true
-	err := private.Of(s.cluster.World).PeekStreams(visit)
+	err := s.cluster.World.PeekStreams(visit)
 	s.sending = false
 	if err != nil {
 		s.reportError(rule, err)

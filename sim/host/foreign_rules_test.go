@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"towtank/lib/private"
 )
 
 // The invariants follow only these routes, so a route behind a later rule must not be among them.
@@ -22,7 +21,7 @@ func TestForeignRoutes(t *testing.T) {
 	}
 	gateways := func(dst string, maxPriority uint32) string {
 		var list []string
-		for _, r := range private.Of(n).ForeignRoutes(addr(dst), maxPriority) {
+		for _, r := range n.ForeignRoutes(addr(dst), maxPriority) {
 			list = append(list, r.Via.String())
 		}
 		return fmt.Sprint(list)

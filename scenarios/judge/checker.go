@@ -1,6 +1,7 @@
-// Package simulator applies all rules to a simulated world. It passes the world's events to the checker of each family
-// of rules, and decides when each checker runs. Start with New and Checker.AfterSettle.
-package simulator
+// Package judge checks the invariants, which are the rules that every scenario must satisfy without stating them. The
+// README lists them, and the packages below invariant implement them. This package passes the events of a simulated
+// world to each family of rules, and decides when each runs. Start with New and Checker.AfterSettle.
+package judge
 
 import (
 	"net/netip"

@@ -6,27 +6,12 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
-	"towtank/lib/private"
-	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 
-// The invariant checks reach this part with private.Of.
-type netnsPart = private.Part[privateNetns]
-
-// privateNetns has the methods of a Netns that are not for users.
-type privateNetns struct {
-	ns *Netns
-	// OnDrop, if set, is called when a rule, a route, a sysctl or a link drops a packet. It is also called before a
-	// frame is sent to the MAC address of a typed neighbour entry, which may be wrong.
-	OnDrop func(*packet.Packet, journey.Drop)
-	// OnDiversion, if set, is called when a typed rule changes a packet's destination, or hides it from conntrack.
-	OnDiversion func(*packet.Packet, journey.Drop)
-}
-
 // AgentLinks returns the names of the links to which the agent has assigned the address ip.
-func (p privateNetns) AgentLinks(ip netip.Addr) (links []string) {
-	for _, a := range p.ns.addrsByIP[ip] {
+func (n *Netns) AgentLinks(ip netip.Addr) (links []string) {
+	for _, a := range n.addrsByIP[ip] {
 		if a.Proto == host.ProtoTowtank {
 			links = append(links, a.link.name)
 		}
@@ -39,8 +24,8 @@ func (p privateNetns) AgentLinks(ip netip.Addr) (links []string) {
 // maxPriority, the best route in the rule's table. A rule counts whatever mark, source or link it asks for, so a packet
 // need not take any of these routes. The list ends with the first route whose rule asks for none of them. The result
 // does not depend on the rules and routes of the agent.
-func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes []host.Route) {
-	st := p.ns.ip[famIndex(dst)]
+func (n *Netns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes []host.Route) {
+	st := n.ip[famIndex(dst)]
 	for _, rule := range st.rules {
 		table := st.tables[rule.Table]
 		isForeign := rule.Proto != host.ProtoTowtank && rule.Table != host.TableLocal && !host.IsOurTable(rule.Table)
@@ -61,11 +46,11 @@ func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes 
 // ForeignSourceNAT returns the address of the first SNAT or MASQUERADE rule of other software that matches a packet
 // from src to dst which leaves by the named link. For MASQUERADE, the address is invalid. A source port of 0 is
 // unknown. A rule counts only if these values decide all its conditions. The agent's rules do not affect the result.
-func (p privateNetns) ForeignSourceNAT(src, dst netip.AddrPort, proto uint8, link string) (to netip.Addr, found bool) {
-	table := p.ns.ip[famIndex(dst.Addr())].iptables["nat"]
+func (n *Netns) ForeignSourceNAT(src, dst netip.AddrPort, proto uint8, link string) (to netip.Addr, found bool) {
+	table := n.ip[famIndex(dst.Addr())].iptables["nat"]
 	request := &packet.Packet{Proto: proto, SrcPort: src.Port(), DstPort: dst.Port()}
 	request.SetIPs(src.Addr(), dst.Addr())
-	skb := &skBuff{p: request, family: famIndex(dst.Addr()), out: p.ns.links[link]}
+	skb := &skBuff{p: request, family: famIndex(dst.Addr()), out: n.links[link]}
 	applies := func(c *chain, r *rule) bool {
 		s := r.spec
 		_, ours := host.FromSpec(table.name, c.name, s)
@@ -77,7 +62,7 @@ func (p privateNetns) ForeignSourceNAT(src, dst netip.AddrPort, proto uint8, lin
 		for i, m := range s.Matches {
 			if !isDecidable(m, src.Port() != 0) {
 				isCertain = false
-			} else if !p.ns.match(m, r.sets[i], skb) {
+			} else if !n.match(m, r.sets[i], skb) {
 				return false
 			}
 		}
@@ -132,8 +117,8 @@ func finalTarget(c *chain, applies func(*chain, *rule) bool) host.Target {
 }
 
 // ListAddresses returns the IPv4 and then the IPv6 addresses of the named link, in the order of a netlink dump.
-func (p privateNetns) ListAddresses(link string) (list []host.Address) {
-	l := p.ns.links[link]
+func (n *Netns) ListAddresses(link string) (list []host.Address) {
+	l := n.links[link]
 	for _, a := range slices.Concat(l.listedAddresses(ipv4), l.listedAddresses(ipv6)) {
 		list = append(list, a.Address)
 	}

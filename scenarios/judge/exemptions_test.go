@@ -1,4 +1,4 @@
-package simulator_test
+package judge_test
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 	"towtank/scenarios/museum/mutant"
 )
 
-const root = "../../../.."
+const root = "../.."
 
 var update = flag.Bool("update", false, "write the rules and exemptions into scenarios/judge/README.md")
 
@@ -115,7 +115,7 @@ func tables() string {
 
 func TestManualIsCurrent(t *testing.T) {
 	const mark = "<!-- The rest of this file is generated: " +
-		"go test ./scenarios/judge/invariant/simulator -run Manual -update -->\n\n"
+		"go test ./scenarios/judge -run Manual -update -->\n\n"
 	name := filepath.Join(root, "scenarios/judge/README.md")
 	data, err := os.ReadFile(name)
 	if err != nil {
