@@ -30,7 +30,7 @@ func (l *Loop) releaseOrphans() {
 	isOnNode := func(k datapath.Key) bool { return store.Known(k) != nil }
 	owners := pipeline.Of(l.env.State).Owners(store.Unowned(), isOnNode)
 	isUnwanted := func(o datapath.Object) bool { return !owners.Of(o).Overlaps(unrendered) }
-	if n := l.reassignOrphans(store.OrphansWhere(isUnwanted)) + store.ReleaseOrphans(isUnwanted); n > 0 {
+	if n := l.reassignOrphans(store.Orphans(isUnwanted)) + store.ReleaseOrphans(isUnwanted); n > 0 {
 		l.stats.Orphans += uint64(n)
 		l.env.Log.V(2).Info("Deleting orphaned datapath objects", "count", n)
 	}

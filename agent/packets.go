@@ -3,7 +3,6 @@ package agent
 import (
 	"towtank/agent/packetin"
 	"towtank/agent/pipeline"
-	"towtank/datapath/openflow"
 )
 
 // Inbox turns the packets that the switch sends to the agent into events for Handle.
@@ -30,24 +29,4 @@ func (l *Loop) handlePacket(ev any) bool {
 		return false
 	}
 	return true
-}
-
-// Answer processes a DNS reply that a trusted resolver has sent to a Pod's address; see pipeline.IsAnswer.
-func (l *Loop) Answer(a pipeline.Answer) { l.handlePacket(a) }
-
-// Hold processes a packet that network policies deny for now, but that a pending DNS reply may allow; see
-// pipeline.IsHeld. The function send is called once, on the loop, with the OpenFlow actions for a packet-out of that
-// packet.
-func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
-	l.handlePacket(packetin.HeldIn(in, send))
-}
-
-// Record records a connection that the switch has reported. It changes nothing on the node.
-func (l *Loop) Record(r *pipeline.Report) { l.handlePacket(r) }
-
-// CountLosses updates the number of connection reports from the switch that the agent has lost. The slice meters has
-// the counters of all OpenFlow meters. discardedReports is how many reports of denied or refused packets the caller has
-// discarded since its last call.
-func (l *Loop) CountLosses(meters []openflow.MeterCount, discardedReports uint64) {
-	l.handlePacket(packetin.Losses{Meters: meters, Missed: discardedReports})
 }

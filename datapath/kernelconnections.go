@@ -16,7 +16,9 @@ type OpenConnection struct {
 // and its callback done runs later on the caller's event loop.
 type KernelConnections interface {
 	// OpenConnections lists the entries of all open TCP and UDP connections.
-	OpenConnections(done func([]OpenConnection, error))
+	// If snatIPs is not empty, it may leave out the entries whose source is not translated to one of them, which is
+	// much cheaper.
+	OpenConnections(snatIPs []netip.Addr, done func([]OpenConnection, error))
 	// RestoreConnections creates a conntrack entry for each connection in list. TCP entries are marked as replied, and
 	// accept any sequence number. Only source NAT is supported. A new entry replaces existing entries that share one of
 	// its tuples. Concurrent calls may complete in any order.

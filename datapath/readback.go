@@ -66,13 +66,9 @@ func (s *Store) isOrphan(e *entry) bool {
 	return is
 }
 
-// Orphans returns the orphans, sorted by key. An orphan is an object that a dump found on the node, but that the agent
-// does not want. An orphan is not deleted until ReleaseOrphans or GiveOrphan schedules its deletion.
-func (s *Store) Orphans() []Object { return s.OrphansWhere(nil) }
-
-// OrphansWhere returns the orphans for which the filter returns true, sorted by key. A nil filter accepts all orphans.
+// Orphans returns the orphans for which the filter returns true, sorted by key. A nil filter accepts all orphans.
 // The filter is called in an unspecified order.
-func (s *Store) OrphansWhere(filter func(Object) bool) []Object {
+func (s *Store) Orphans(filter func(Object) bool) []Object {
 	var objs []Object
 	for _, e := range s.sortedOrphans(filter) {
 		objs = append(objs, e.known)

@@ -152,7 +152,7 @@ func TestStoreConverges(t *testing.T) {
 		s.Load(m.dump(), allKinds)
 		m.check(t, s)
 		isForeign := func(o Object) bool { return Equal(o, foreign) }
-		if got := s.Orphans(); len(got) == 0 || !slices.ContainsFunc(got, isForeign) {
+		if got := s.Orphans(nil); len(got) == 0 || !slices.ContainsFunc(got, isForeign) {
 			t.Fatalf("seed %d: orphans %v, want %v among them", seed, got, foreign)
 		}
 		s.ReleaseOrphans(func(o Object) bool { return !Equal(o, foreign) })
@@ -193,8 +193,8 @@ func TestStoreWithholds(t *testing.T) {
 		return s
 	}
 	s := fresh()
-	if n := s.PendingCount(); n != 0 || len(s.Orphans()) != 0 {
-		t.Fatalf("withheld: %d pending, orphans %v", n, s.Orphans())
+	if n := s.PendingCount(); n != 0 || len(s.Orphans(nil)) != 0 {
+		t.Fatalf("withheld: %d pending, orphans %v", n, s.Orphans(nil))
 	}
 	if !s.Reclaim(a.Key()) || s.ReleaseOrphans(nil) != 1 || len(s.Pending(nil)) != 1 {
 		t.Fatalf("reclaimed and released: pending %v", s.Pending(nil))
@@ -221,8 +221,8 @@ func TestStoreGivesOrphans(t *testing.T) {
 		t.Fatal("given to a unit that there is not")
 	}
 	s.Set("u", Precedence{}, []Object{now})
-	if !s.GiveOrphan(old.Key(), "u") || s.GiveOrphan(old.Key(), "u") || len(s.Orphans()) != 0 {
-		t.Fatalf("not given once: orphans %v", s.Orphans())
+	if !s.GiveOrphan(old.Key(), "u") || s.GiveOrphan(old.Key(), "u") || len(s.Orphans(nil)) != 0 {
+		t.Fatalf("not given once: orphans %v", s.Orphans(nil))
 	}
 	ops := s.Pending(nil)
 	onlyU := []string{"u"}

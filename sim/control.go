@@ -371,10 +371,6 @@ func (n *Node) Writes(match func(units []string) bool) map[string]int {
 // node or on the API server; see package effects.
 func (n *Node) Effects() int { return n.effects }
 
-// Journal returns a copy of the node's journal, which lists its agents' operations on the node and on the API server,
-// oldest first.
-func (n *Node) Journal() []effects.Entry { return slices.Clone(n.journal) }
-
 // CNI makes the CNI call c on node n, bypassing the kubelet's own management of Pods, and passes the reply to done. An
 // ADD also creates the Pod object if it is missing. If c.ID is "-", the call uses the existing sandbox of c.Pod, and
 // never creates a Pod object.

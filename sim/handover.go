@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 
 	"towtank/agent/boundary"
@@ -26,7 +27,7 @@ func (p *proc) sendHandover(node string, m boundary.Handover) {
 // connectionsSeam implements datapath.KernelConnections on the conntrack tables of a simulated host and its switch.
 type connectionsSeam struct{ p *proc }
 
-func (s connectionsSeam) OpenConnections(done func([]datapath.OpenConnection, error)) {
+func (s connectionsSeam) OpenConnections(_ []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	n := s.p.node
 	s.p.readConntrack("connections", func() func() {
 		list := n.ns.OpenConnections()

@@ -70,12 +70,12 @@ func (t *traffic) recordClosedPort(gap *kubelet.Gap) {
 	}
 }
 
-// Later implements kubelet.Watcher. It runs f after d, on a background timer that Queue.Settle does not wait for.
+// Later implements kubelet.Shell. It runs f after d, on a background timer that Queue.Settle does not wait for.
 func (c containerRuntime) Later(d time.Duration, what string, f func()) boundary.Timer {
 	return c.w.queue.After(d, boundary.Background, "kubelet", what, f)
 }
 
-// PortsClosed implements kubelet.Watcher. It makes the traffic streams with Flow.EveryEndpoint check at once whether
+// PortsClosed implements kubelet.Shell. It makes the traffic streams with Flow.EveryEndpoint check at once whether
 // the closed ports cause a loss.
 func (c containerRuntime) PortsClosed() { c.w.checkStreamsForLoss() }
 
@@ -107,3 +107,9 @@ func (w *World) settleQueue(within time.Duration) error {
 		}
 	}
 }
+
+// ListensOnDemand implements kubelet.Shell.
+func (containerRuntime) ListensOnDemand() bool { return true }
+
+// StopServers implements kubelet.Shell. A simulated Pod has no sockets to close.
+func (containerRuntime) StopServers(*kubelet.Sandbox[*host.Netns], []kube.PodPort) {}

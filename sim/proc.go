@@ -145,7 +145,7 @@ func (w *World) startAgent(n *Node) {
 		})
 		p.watch()
 	})
-	w.members.StartAs(n.name, boundary.Recovering)
+	w.members.Start(n.name, boundary.Recovering)
 }
 
 // resumeLanes unblocks the event queues (lanes) of a new process. They are shared with the node's previous process,

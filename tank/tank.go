@@ -368,6 +368,7 @@ func (k *Tank) recordLine(line lang.Line) lang.Line {
 // resultCollector receives the results of steps and invariant checks from the scenario runner, and formats the failures
 // as text.
 type resultCollector struct {
+	runner.Discard
 	last     runner.Step
 	end      runner.End
 	failures bytes.Buffer

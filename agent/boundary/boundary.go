@@ -95,18 +95,6 @@ type ObjectEvent struct {
 	Version uint64
 }
 
-// Outdated reports whether the event is about an older object that had the same name as cachedObject and has since been
-// deleted. Such an event can arrive if cachedObject was read directly from the API server, ahead of the watch. The
-// result is true if both of these conditions hold:
-//   - The event's resource version is not 0, and is lower than the resource version of cachedObject.
-//   - The event is a deletion, or the event's object and cachedObject have different UIDs.
-//
-// Deprecated: compare versions with VersionOf. An earlier version of the same object is outdated, too.
-func (e ObjectEvent) Outdated(cachedObject metav1.Object) bool {
-	now, ok := e.Object.(metav1.Object)
-	return e.Version < VersionOf(cachedObject) && e.Version != 0 && (!ok || now.GetUID() != cachedObject.GetUID())
-}
-
 // VersionOf returns the resourceVersion of the object as a number, or 0 if it is not numeric. Kubernetes allows
 // comparing resource versions numerically since 1.35.
 func VersionOf(o metav1.Object) uint64 {
@@ -172,7 +160,6 @@ type Cluster interface {
 
 // CNI error codes. Those below 100 are defined by the CNI specification (section "Error"), and the others by Towtank.
 const (
-	CNIIncompatibleVersion  = 1
 	CNIUnsupportedField     = 2
 	CNIUnknownContainer     = 3
 	CNIInvalidEnv           = 4

@@ -177,18 +177,6 @@ func (n *Node) RepliesByEgress(l *List, unit string) {
 	}
 }
 
-// PodEgressLocal makes a Pod's traffic leave the cluster with the Egress IP of this node that has the given packet
-// mark. It calls LeaveHere without a destination network.
-func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
-	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)
-}
-
-// PodEgressRemote tunnels the traffic that a Pod sends out of the cluster to the node that holds the Egress IP ip. It
-// calls LeaveByHolder without a destination network.
-func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.Addr) {
-	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
-}
-
 // PodEgressUnknown adds the flow that drops the traffic that a Pod sends out of the cluster. Use it while the agent
 // does not yet know whether an Egress applies to the Pod. With the setting strictEgress, it also adds a flow that marks
 // the Pod's connections as StrictSource does. Both flows have a lower priority than the flows that an Egress adds for

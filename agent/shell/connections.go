@@ -47,17 +47,6 @@ func (c *Connections) handle(ev any) {
 	c.loop().Handle(ev)
 }
 
-// PacketIn handles a packet from the switch that carries a DNS answer or reports a connection, and ignores other
-// packets. It may be called on any goroutine. Use Inbox.Take to handle every kind of packet.
-func (c *Connections) PacketIn(in *openflow.PacketIn) { c.Inbox.Note(in) }
-
-// Hold handles a packet that network policies deny for now, but that a pending DNS reply may allow. The function send
-// is called exactly once, with the OpenFlow actions for a packet-out of that packet. Hold may be called on any
-// goroutine.
-func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
-	c.Inbox.Hold(in, send)
-}
-
 // CountLosses polls the switch's OpenFlow meters once a second until ctx ends, to count the packet-ins that the meters
 // have dropped. The function readMeters fetches the meters' counters, and must call done on the queue's goroutine.
 //

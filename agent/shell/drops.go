@@ -12,9 +12,7 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/config"
-	"towtank/agent/pipeline"
 	"towtank/agent/policies/rule"
-	"towtank/datapath/openflow"
 )
 
 // Drop summarises packets that network policies have dropped, or would have dropped in audit mode. The packets of one
@@ -85,23 +83,6 @@ type Drops struct {
 // the queue q.
 func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}}
-}
-
-// PacketIn reports whether network policies denied the given packet. If so, it queues the packet to be recorded, unless
-// too many packets are waiting. It may be called on any goroutine.
-//
-// Do not call it if this Drops is assigned to Connections.Drops, because Connections then records the denied packets
-// itself.
-func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
-	drop, denied := pipeline.Denied(in)
-	if denied && d.queued.Load() < maxDrops {
-		d.queued.Add(1)
-		d.q.Post(func() {
-			d.queued.Add(-1)
-			d.record(drop, time.Now())
-		})
-	}
-	return denied
 }
 
 // record counts one packet that network policies denied. It also updates the stored explanation of why such packets are

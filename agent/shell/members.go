@@ -6,7 +6,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/netip"
-	"strconv"
 	"sync"
 	"time"
 
@@ -359,12 +358,3 @@ func (m *Members) shutdown() (err error) {
 
 // DefaultGossipPort is the default TCP and UDP port on which agents gossip.
 const DefaultGossipPort = 10351
-
-// ParsePort parses a decimal port number from 1 to 65535.
-func ParsePort(s string) (uint16, error) {
-	n, err := strconv.ParseUint(s, 10, 16)
-	if err != nil || n == 0 {
-		return 0, fmt.Errorf("port %q: want 1 to 65535", s)
-	}
-	return uint16(n), nil
-}

@@ -213,9 +213,6 @@ func (l Link) String() string {
 	return b.String()
 }
 
-// Owner returns the owner that is recorded in the link's alias: the text after AliasPrefix.
-func (l Link) Owner() string { return strings.TrimPrefix(l.Alias, AliasPrefix) }
-
 // OnLink reports whether the object o is the named link or depends on that link. For example, a link's addresses,
 // routes and sysctls depend on it.
 func OnLink(o datapath.Object, link string) bool {

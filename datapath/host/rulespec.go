@@ -178,16 +178,6 @@ type TargetLog struct {
 	Args []string
 }
 
-// Comment returns the text of the rule's first comment, "" if it has none.
-func (r *RuleSpec) Comment() string {
-	for _, m := range r.Matches {
-		if c, ok := m.(MatchComment); ok {
-			return c.Text
-		}
-	}
-	return ""
-}
-
 // JumpsTo returns the chain that the rule jumps or goes to, "" if it does not.
 func (r *RuleSpec) JumpsTo() string {
 	if j, ok := r.Target.(TargetJump); ok {

@@ -41,20 +41,14 @@ func (h *Host) runInBackground(task func() error, done func(error)) {
 	}()
 }
 
-// OpenConnections implements datapath.KernelConnections. It lists the open TCP and UDP connections in the kernel's
-// conntrack table, and passes them to the callback done.
-func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
-	h.OpenConnectionsAs(nil, done)
-}
-
-// maxKernelFilters is the largest number of addresses for which OpenConnectionsAs lets the kernel filter conntrack
+// maxKernelFilters is the largest number of addresses for which OpenConnections lets the kernel filter conntrack
 // entries. The kernel scans its whole table once for each address.
 const maxKernelFilters = 4
 
-// OpenConnectionsAs lists the open TCP and UDP connections whose source address is translated to one of natAddrs, and
+// OpenConnections lists the open TCP and UDP connections whose source address is translated to one of natAddrs, and
 // passes them to the callback done. The list may contain other connections too. If natAddrs is empty, the list contains
 // all open TCP and UDP connections.
-func (h *Host) OpenConnectionsAs(natAddrs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+func (h *Host) OpenConnections(natAddrs []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
 		c, open := openConnectionOf(e, attrs)

@@ -38,7 +38,7 @@ func TestRestoreConnections(t *testing.T) {
 		}
 		n.RestoreConnections(want, func(err error) {
 			g.Expect(err).NotTo(HaveOccurred())
-			n.OpenConnections(func(list []datapath.OpenConnection, err error) {
+			n.OpenConnections(nil, func(list []datapath.OpenConnection, err error) {
 				g.Expect(err).NotTo(HaveOccurred())
 				got = list
 			})
@@ -70,7 +70,7 @@ func TestOpenConnectionsWithABrokenFilter(t *testing.T) {
 	n.until("the entry is created", func() bool { return restored })
 	list := func() (got []datapath.OpenConnection) {
 		done := false
-		n.OpenConnectionsAs([]netip.Addr{entry.ReplyDst.Addr()}, func(list []datapath.OpenConnection, err error) {
+		n.OpenConnections([]netip.Addr{entry.ReplyDst.Addr()}, func(list []datapath.OpenConnection, err error) {
 			g.Expect(err).NotTo(HaveOccurred())
 			got = list
 			done = true

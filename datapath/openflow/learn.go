@@ -65,10 +65,6 @@ func LearnLoadFrom(dst, src Range) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Src: src}
 }
 
-// LearnOutput returns an output action for the flow that a learn action creates. The port number is taken from the bit
-// range src of the current packet.
-func LearnOutput(src Range) LearnSpec { return LearnSpec{Kind: LearnKindOutput, Src: src} }
-
 func (s LearnSpec) appendText(b []byte) []byte {
 	imm := s.Src.Field == FieldNone
 	switch {

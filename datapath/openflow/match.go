@@ -214,15 +214,6 @@ func DstPortField(proto uint8) Field { return portField(proto, 1) }
 // SrcPortField returns the source port field of proto, or FieldNone unless proto is TCP, UDP or SCTP.
 func SrcPortField(proto uint8) Field { return portField(proto, 0) }
 
-// CTStateIs returns a match condition on ct_state. A packet matches if all of setFlags are set and all of clearFlags
-// are clear. The flags are constants such as CTNew.
-func CTStateIs(setFlags, clearFlags uint32) Term {
-	if setFlags&clearFlags != 0 {
-		return Term{err: fmt.Errorf("match ct_state: a bit cannot be set and clear: %#x", setFlags&clearFlags)}
-	}
-	return CTState.IsMasked(Num(uint64(setFlags)), Num(uint64(setFlags|clearFlags)))
-}
-
 // CTStateText returns a match condition on ct_state, given as text in ovs-ofctl's notation, such as "+new+trk" or
 // "-rpl+trk".
 func CTStateText(s string) Term {
@@ -240,9 +231,6 @@ func VLANIs(n uint16) Term {
 	}
 	return VLANTCI.IsMasked(Num(0x1000|uint64(n)), Num(0x1fff))
 }
-
-// VLANTagged matches packets with any VLAN tag.
-func VLANTagged() Term { return VLANTCI.IsMasked(Num(0x1000), Num(0x1000)) }
 
 // NoVLAN matches packets without a VLAN tag.
 func NoVLAN() Term { return VLANTCI.IsMasked(Num(0), Num(0x1fff)) }
@@ -263,18 +251,6 @@ func (m Match) Get(f Field) FieldMatch {
 		}
 	}
 	return FieldMatch{Field: f}
-}
-
-// NewMatch builds a Match from terms. It returns an error if a term is invalid, a prerequisite is missing, or two terms
-// contradict each other.
-func NewMatch(terms ...Term) (Match, error) {
-	var m Match
-	for _, t := range terms {
-		if err := m.add(t); err != nil {
-			return Match{}, err
-		}
-	}
-	return m, m.check()
 }
 
 func (m *Match) add(t Term) error {

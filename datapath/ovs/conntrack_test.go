@@ -1,6 +1,7 @@
 package ovs_test
 
 import (
+	"context"
 	"encoding/json"
 	"net"
 	"path/filepath"
@@ -38,7 +39,7 @@ udp,orig=(src=10.0.0.2,dst=10.0.0.1,sport=8,dport=53),reply=(src=10.0.0.9,dst=10
 `})
 		}
 	})
-	s, err := ovs.Connect(l.cfg)
+	s, err := ovs.Connect(context.Background(), l.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

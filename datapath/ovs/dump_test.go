@@ -1,6 +1,7 @@
 package ovs_test
 
 import (
+	"context"
 	"fmt"
 	"os/exec"
 	"testing"
@@ -28,7 +29,7 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 
 	other := *l
 	var err error
-	other.Switch, err = ovs.Connect(l.cfg)
+	other.Switch, err = ovs.Connect(context.Background(), l.cfg)
 	g.Expect(err).NotTo(HaveOccurred())
 	defer other.Close()
 	other.mustApply(datapath.StageBundle, put(numbered(200, 9000))...)
@@ -76,7 +77,7 @@ func TestDumpReusesOnlyEqualObjects(t *testing.T) {
 	reader := *l
 	reader.cfg.Known = func(k datapath.Key) datapath.Object { return known[k] }
 	var err error
-	reader.Switch, err = ovs.Connect(reader.cfg)
+	reader.Switch, err = ovs.Connect(context.Background(), reader.cfg)
 	g.Expect(err).NotTo(HaveOccurred())
 	defer reader.Close()
 	g.Expect(reader.dump()).To(Equal(want))

@@ -1,6 +1,7 @@
 package ovs_test
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -69,7 +70,7 @@ func TestClientFloodDoesNotEvictOtherServices(t *testing.T) {
 	dial(81, 100, 40)
 	expect(5, 40)
 	l.cfg.MostLearned = limit
-	sw, err := ovs.Connect(l.cfg)
+	sw, err := ovs.Connect(context.Background(), l.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

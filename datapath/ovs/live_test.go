@@ -61,7 +61,7 @@ func start(t *testing.T) *liveSwitch {
 		Disconnect: func(e datapath.DisconnectEvent) { l.events = append(l.events, e) },
 		PacketIn:   func(p *openflow.PacketIn) { l.packets <- p }, LearnedTables: []uint8{200},
 	}
-	l.Switch, err = ovs.Connect(l.cfg)
+	l.Switch, err = ovs.Connect(context.Background(), l.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -530,7 +530,7 @@ func TestDatabaseThatHangs(t *testing.T) {
 	defer cancel()
 	connected := make(chan error, 1)
 	go func() {
-		s, err := ovs.ConnectContext(ctx, l.cfg)
+		s, err := ovs.Connect(ctx, l.cfg)
 		if err == nil {
 			s.Close()
 		}
@@ -556,7 +556,7 @@ func TestDatabaseThatHangs(t *testing.T) {
 func TestCloseAtOnce(t *testing.T) {
 	l := start(t)
 	for range 50 {
-		s, err := ovs.Connect(l.cfg)
+		s, err := ovs.Connect(context.Background(), l.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -611,7 +611,7 @@ func TestPortsDeletedWhileDisconnected(t *testing.T) {
 func TestOffloadWithoutCapableDevice(t *testing.T) {
 	l := start(t)
 	l.cfg.Offload = true
-	sw, err := ovs.Connect(l.cfg)
+	sw, err := ovs.Connect(context.Background(), l.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package ovs_test
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -96,7 +97,7 @@ func TestReconnectAttemptsDoNotRepeatPortEvents(t *testing.T) {
 func TestConnectsAtOnceAfterARestart(t *testing.T) {
 	server := start(t).server
 	events := make(chan datapath.DisconnectEvent, 10)
-	s, err := ovs.Connect(ovs.Config{
+	s, err := ovs.Connect(context.Background(), ovs.Config{
 		Bridge: "br-int", Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
 		RetryEvery: time.Hour, Post: func(f func()) { f() },
 		Disconnect: func(e datapath.DisconnectEvent) { events <- e },
@@ -146,7 +147,7 @@ func TestConnectionThatRefusesTheFirstDump(t *testing.T) {
 		proxied <- c
 	})
 	l.cfg.OpenFlow = path
-	sw, err := ovs.Connect(l.cfg)
+	sw, err := ovs.Connect(context.Background(), l.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

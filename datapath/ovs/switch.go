@@ -99,18 +99,12 @@ type Switch struct {
 	closed      bool
 	// restored is the connection over which flow-restore-wait was cleared.
 	restored *database.Client
-
 }
-
-
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
-// Connect connects to the bridge. If the connection is lost later, the Switch reconnects until Close is called.
-func Connect(cfg Config) (*Switch, error) { return ConnectContext(context.Background(), cfg) }
-
-// ConnectContext is like Connect, but ctx can cancel the first attempt. The context is not used after that.
-func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
+// Connect is like Connect, but ctx can cancel the first attempt. The context is not used after that.
+func Connect(ctx context.Context, cfg Config) (*Switch, error) {
 	s := &Switch{cfg: cfg, reportedPorts: map[string]datapath.PortEvent{}}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
 	if cfg.RetryEvery == 0 {

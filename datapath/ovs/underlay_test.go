@@ -1,6 +1,7 @@
 package ovs_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -19,7 +20,7 @@ func TestTunnelsNeedABridge(t *testing.T) {
 	for link, want := range wantByLink {
 		cfg := l.cfg
 		cfg.NeighbourBridge = link
-		s, err := ovs.Connect(cfg)
+		s, err := ovs.Connect(context.Background(), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

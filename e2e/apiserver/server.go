@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -280,16 +279,4 @@ func (s *Server) WriteKubeconfig(path, client, url string) error {
 		return fmt.Errorf("kubeconfig of %s: %w", client, err)
 	}
 	return nil
-}
-
-// Clients returns the names of all clients, sorted.
-func (s *Server) Clients() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var out []string
-	for name := range s.clients {
-		out = append(out, name)
-	}
-	slices.Sort(out)
-	return out
 }

@@ -327,13 +327,9 @@ type faultyConnections struct {
 	i      *Injector
 }
 
-func (c faultyConnections) OpenConnections(done func([]datapath.OpenConnection, error)) {
-	c.OpenConnectionsAs(nil, done)
-}
-
-func (c faultyConnections) OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+func (c faultyConnections) OpenConnections(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	c.i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
-		ctscan.OpenConnectionsAs(c.kernel, snatIPs, func(list []datapath.OpenConnection, err error) {
+		c.kernel.OpenConnections(snatIPs, func(list []datapath.OpenConnection, err error) {
 			then(func() { done(list, err) })
 		})
 	}, func(err error, _ bool) { done(nil, err) })

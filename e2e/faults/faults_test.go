@@ -16,7 +16,6 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/datapath"
-	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
 	"towtank/datapath/kubeproxy"
 	"towtank/datapath/ovsdb"
@@ -61,13 +60,12 @@ func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
 
 func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
 
-func (n *fakeNode) OpenConnections(done func([]datapath.OpenConnection, error)) {
-	n.record("list all")
-	done(nil, nil)
-}
-
-func (n *fakeNode) OpenConnectionsAs(_ []netip.Addr, done func([]datapath.OpenConnection, error)) {
-	n.record("list some")
+func (n *fakeNode) OpenConnections(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+	if len(snatIPs) == 0 {
+		n.record("list all")
+	} else {
+		n.record("list some")
+	}
 	done(nil, nil)
 }
 
@@ -283,7 +281,7 @@ func TestOperationsOutsideOfChanges(t *testing.T) {
 	r := newRig(t)
 	list := func(snatIPs ...netip.Addr) func(done func(error)) {
 		return func(done func(error)) {
-			ctscan.OpenConnectionsAs(r.seams.Connections, snatIPs,
+			r.seams.Connections.OpenConnections(snatIPs,
 				func(_ []datapath.OpenConnection, err error) { done(err) })
 		}
 	}

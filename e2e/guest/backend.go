@@ -161,9 +161,7 @@ func (s *server) run(r request, obs runner.Observer, amendEnd func(runner.End) r
 		case kindStep:
 			obs.Step(x.Step)
 		case kindStopped:
-			if o, ok := obs.(runner.Stopped); ok {
-				o.Stopped(x.Step)
-			}
+			obs.Stopped(x.Step)
 		case kindInvariant:
 			obs.Invariant(x.Invariant)
 		case kindEnd:

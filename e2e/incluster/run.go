@@ -38,7 +38,7 @@ var sharedSite struct {
 // a process connects to the cluster and prepares it (see Open). Later calls return the same result.
 func (s Settings) Available() error {
 	sharedSite.once.Do(func() {
-		c, err := remote.Connect(s.Kubeconfig)
+		c, err := remote.Connect(s.Kubeconfig, "")
 		if err == nil {
 			sharedSite.site, err = Open(s, c, c)
 		}
@@ -264,6 +264,8 @@ func whySkipStep(st lang.Step) string {
 		if podAddresses.Contains(s.IP) {
 			return "it names an address of a Pod network, and the cluster's nodes have others"
 		}
+	case lang.ExpectRecords:
+		return "this backend does not read the agents' records"
 	case lang.ExpectWrites:
 		return "the agents of a real cluster have others' work, too: what they write is not counted"
 	case lang.ExpectDump:

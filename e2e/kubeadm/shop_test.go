@@ -42,7 +42,7 @@ func (o *operator) createShop(image string) {
 	}
 	o.run(`sed s/IMAGE/%s/ e2e/kubeadm/testdata/shop.yaml | kubectl apply --server-side -f -
 		kubectl -n shop wait --for=condition=Ready pods --all --timeout=%s`, image, waitTimeout)
-	api, err := remote.Connect("")
+	api, err := remote.Connect("", "")
 	o.Expect(err).NotTo(HaveOccurred())
 	here, err := outside()
 	o.Expect(err).NotTo(HaveOccurred())

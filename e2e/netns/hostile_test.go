@@ -202,7 +202,7 @@ probe ext -> node/n1:30081/udp expect ok
 	}
 	send := func(src netip.Addr, port uint16, data []byte) {
 		t.Helper()
-		frame, err := packet.MarshalUDP(&packet.Packet{EthSrc: own, EthDst: node, EthType: packet.EthIPv4, Src: src,
+		frame, err := packet.MarshalData(&packet.Packet{EthSrc: own, EthDst: node, EthType: packet.EthIPv4, Src: src,
 			Dst: n1.transport(false), Proto: packet.ProtoUDP, TTL: 64, SrcPort: firstPort, DstPort: port}, data)
 		if err == nil {
 			err = ext.space.Peer.Transmit(uplink, frame)

@@ -192,7 +192,7 @@ func TestInACluster(t *testing.T) {
 	if err := c.api.WriteKubeconfig(kubeconfig, "operator", "https://"+l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
-	way, err := remote.Connect(kubeconfig)
+	way, err := remote.Connect(kubeconfig, "")
 	if err != nil {
 		t.Fatal(err)
 	}

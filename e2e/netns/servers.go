@@ -105,3 +105,9 @@ func (k *containers) endServers(key string) error {
 	}
 	return nil
 }
+
+// ListensOnDemand implements kubelet.Shell.
+func (*containers) ListensOnDemand() bool { return false }
+
+// PortsClosed implements kubelet.Shell. Real streams notice a closed port by themselves.
+func (*containers) PortsClosed() {}

@@ -489,7 +489,7 @@ probe default/a -> svc/default/web:tcp expect ok
 				p := &packet.Packet{EthType: packet.EthIPv4, EthDst: packet.Broadcast, Src: ext,
 					Dst: c.machine("n2").transport(false), Proto: packet.ProtoUDP, TTL: 64,
 					SrcPort: 999, DstPort: genevePort}
-				frame, err := packet.MarshalUDP(p, make([]byte, 60))
+				frame, err := packet.MarshalData(p, make([]byte, 60))
 				if err == nil {
 					err = c.machine("n1").space.Peer.Transmit(physical, frame)
 				}

@@ -296,5 +296,5 @@ func encapsulate(kind string, inner []byte, src, dst netip.Addr, id uint64) ([]b
 		return nil, fmt.Errorf("tunnels of type %s are not supported", kind)
 	}
 	outer.SetIPs(src, dst)
-	return packet.MarshalUDP(&outer, append(head, inner...))
+	return packet.MarshalData(&outer, append(head, inner...))
 }

@@ -12,6 +12,7 @@
 package ovsdummy
 
 import (
+	"context"
 	"encoding/hex"
 	"fmt"
 	"net/netip"
@@ -96,7 +97,7 @@ func (s *Switch) createBridges() error {
 
 // connect connects to a newly started vswitchd, stops its clock, and configures the underlay.
 func (s *Switch) connect() (err error) {
-	s.of, err = ovs.Connect(ovs.Config{
+	s.of, err = ovs.Connect(context.Background(), ovs.Config{
 		Bridge: bridge, Database: s.server.Database(), OpenFlow: s.server.OpenFlow(bridge), Control: s.server.Control(),
 		Post: func(f func()) { s.loop <- f }, PacketIn: func(p *openflow.PacketIn) { s.packetIns <- p },
 		LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: pipeline.MostLearned,

@@ -65,7 +65,7 @@ func agents(t *testing.T, c *remote.Cluster) func() ([]string, error) {
 // check, bundle and trace all find agents with remote.Cluster.Agents.
 func TestLookAlikesAreNotAgents(t *testing.T) {
 	s := start(t, "--no-controller-manager")
-	admin, err := remote.Connect(s.kubeconfig)
+	admin, err := remote.Connect(s.kubeconfig, "")
 	s.Expect(err).NotTo(HaveOccurred())
 	s.run("kubectl apply -f ../../deploy/agent.yaml")
 	real := ConsistOf("kube-system towtank", "kube-system towtank")
@@ -80,7 +80,7 @@ func TestLookAlikesAreNotAgents(t *testing.T) {
 	// The documented role for towtank trace may not list DaemonSets.
 	s.run("kubectl create clusterrole tracer --verb=list --resource=pods")
 	s.run("kubectl create clusterrolebinding tracer --clusterrole=tracer --user=tracer")
-	tracer, err := remote.Connect(s.login(t, func(a *clientcmdapi.AuthInfo) { a.Impersonate = "tracer" }))
+	tracer, err := remote.Connect(s.login(t, func(a *clientcmdapi.AuthInfo) { a.Impersonate = "tracer" }), "")
 	s.Expect(err).NotTo(HaveOccurred())
 	s.Eventually(agents(t, tracer), "3m", "200ms").Should(real)
 

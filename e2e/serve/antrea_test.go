@@ -29,7 +29,7 @@ spec:
 // stop working if Towtank took over.
 func TestAntreaProtections(t *testing.T) {
 	s := startWithAgentManifests(t)
-	agent, err := remote.Connect(s.withToken(t, boundToAgentPod).kubeconfig)
+	agent, err := remote.Connect(s.withToken(t, boundToAgentPod).kubeconfig, "")
 	s.Expect(err).NotTo(HaveOccurred())
 	find := func() ([]string, error) {
 		return antrea.Protections(t.Context(), agent.Kube, antrea.Options{Namespace: "kube-system", PoliciesOff: true})

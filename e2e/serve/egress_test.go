@@ -66,7 +66,7 @@ func TestUnusedEgresses(t *testing.T) {
 	s.apply(t, poolManifest("near", "172.18.0.160/28", "n1")+
 		egressManifest("first", "web", "near")+egressManifest("second", "web", "near"))
 	s.eventually("kubectl get egress").Should(MatchRegexp(`first .* n1 .*\nsecond .* n1 `))
-	c, err := remote.Connect(s.kubeconfig)
+	c, err := remote.Connect(s.kubeconfig, "")
 	s.Expect(err).NotTo(HaveOccurred())
 	ended := make(chan error, 1)
 	o := controller.Options{Kube: c.Kube, CRD: c.CRD, Recorder: &record.FakeRecorder{}, Groups: true}

@@ -121,7 +121,7 @@ func event(component, host, node string) request {
 }
 
 func (s *server) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
-	c, err := remote.Connect(s.kubeconfig)
+	c, err := remote.Connect(s.kubeconfig, "")
 	s.Expect(err).NotTo(HaveOccurred())
 	call := c.Kube.CoreV1().RESTClient().Verb(r.method).AbsPath(r.path).Body([]byte(r.body))
 	call.SetHeader("Content-Type", "application/json").SetHeader("Accept", "application/json")

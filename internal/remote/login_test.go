@@ -32,7 +32,7 @@ func connectAs(t *testing.T, token, user string) *remote.Cluster {
  contexts: [{name: c, context: {cluster: c, user: u}}]}`, user, server.URL)
 	g := NewWithT(t)
 	g.Expect(os.WriteFile(file, []byte("---\n"+text), 0o600)).To(Succeed())
-	c, err := remote.Connect(file)
+	c, err := remote.Connect(file, "")
 	g.Expect(err).NotTo(HaveOccurred())
 	return c
 }

@@ -35,12 +35,6 @@ import (
 // AgentPods is the label selector for the agents' Pods (deploy/agent.yaml).
 const AgentPods = "app.kubernetes.io/name=towtank,app.kubernetes.io/component=agent"
 
-// Image is the name of the agent image in Towtank's first releases. That image also contains the test program
-// towtank-peer.
-//
-// Deprecated: use the image of a Pod returned by Cluster.Agents.
-const Image = "towtank:0.1"
-
 // Cluster holds the API clients for one Kubernetes cluster.
 type Cluster struct {
 	Config *rest.Config
@@ -51,12 +45,8 @@ type Cluster struct {
 	Metadata metadata.Interface
 }
 
-// Connect creates clients for the cluster of the current context in the file kubeconfig. If kubeconfig is "", it finds
-// the file as kubectl does. It sends no request to the API server.
-func Connect(kubeconfig string) (*Cluster, error) { return ConnectTo(kubeconfig, "") }
-
-// ConnectTo is like Connect, but uses the named kubeconfig context. "" selects the current context.
-func ConnectTo(kubeconfig, context string) (*Cluster, error) {
+// Connect is like Connect, but uses the named kubeconfig context. "" selects the current context.
+func Connect(kubeconfig, context string) (*Cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,

@@ -12,7 +12,7 @@ import (
 func TestConnectNamesTheFileOfKUBECONFIG(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "nofile")
 	t.Setenv("KUBECONFIG", missing)
-	_, err := remote.Connect("")
+	_, err := remote.Connect("", "")
 	if err == nil || !strings.Contains(err.Error(), "KUBECONFIG names "+missing+": no such file") {
 		t.Errorf("found %v", err)
 	}

@@ -110,11 +110,7 @@ func site(t testing.TB, flags ...string) string {
 	return s.URL
 }
 
-type nopObserver struct{}
 
-func (nopObserver) Step(runner.Step)           {}
-func (nopObserver) Invariant(runner.Invariant) {}
-func (nopObserver) End(runner.End)             {}
 
 func run(t testing.TB, source string, obs runner.Observer, o runner.Options) runner.End {
 	t.Helper()

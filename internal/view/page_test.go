@@ -73,7 +73,7 @@ func TestPage(t *testing.T) {
 	p.wait("towtankPage.hash && document.getElementById('verdict').textContent !== 'checking …'")
 	source := p.text("towtankPage.source")
 	hash := p.text("towtankPage.hash")
-	if end := run(t, source, nopObserver{}, runner.Options{Seed: 1}); end.LogHash != hash {
+	if end := run(t, source, runner.Discard{}, runner.Options{Seed: 1}); end.LogHash != hash {
 		t.Errorf("the browser's run has hash %s, that of towtank run %s", hash, end.LogHash)
 	}
 	p.press("Copy link")

@@ -88,6 +88,7 @@ func (s *shrinker) accept(f *lang.File, t *trial) bool {
 
 // trial is one run of a candidate. It is the runner.Observer of that run.
 type trial struct {
+	runner.Discard
 	shrinker *shrinker
 	world    *sim.World
 	// finding is the original failure, or nil if the run did not get there.
@@ -149,9 +150,7 @@ func (t *trial) Step(s runner.Step) {
 	t.resultByLine[s.Line] = result
 }
 
-func (t *trial) Invariant(runner.Invariant) {}
 
-func (t *trial) End(runner.End) {}
 
 // witnessed returns the results of the steps of f that a smaller scenario must repeat; see stepdeps.Dependencies.
 func (t *trial) witnessed(f *lang.File) (results []string) {

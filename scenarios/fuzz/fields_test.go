@@ -75,6 +75,7 @@ func announcesAny(file *lang.File, wanted map[string]fields.Field) bool {
 
 // fieldTracker observes one run, and deletes the fields from unjudged whose change it has seen judged.
 type fieldTracker struct {
+	runner.Discard
 	unjudged map[string]fields.Field
 	judge    *invariant.Judge
 	// objects has the last version of each object, also of a deleted one. The key is the kind and the object's key.
@@ -133,8 +134,6 @@ func (t *fieldTracker) Step(s runner.Step) {
 	t.probing = isProbe
 }
 
-func (*fieldTracker) Invariant(runner.Invariant) {}
-func (*fieldTracker) End(runner.End)             {}
 
 // connection has the objects at the ends of a probe.
 type connection struct {

@@ -134,6 +134,7 @@ var errStopRun = errors.New("enough")
 // findingCollector is a runner.Observer that records each failed step and each violated invariant as a Finding. It
 // also forwards all results to the observer in its field next, if that is set.
 type findingCollector struct {
+	runner.Discard
 	run   *Run
 	next  runner.Observer
 	world *sim.World

@@ -101,6 +101,8 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 // results.
 type stepFunc func()
 
+func (stepFunc) Stopped(runner.Step) {}
+
 func (f stepFunc) Step(runner.Step) { f() }
 
 func (stepFunc) Invariant(runner.Invariant) {}

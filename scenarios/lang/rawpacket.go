@@ -50,15 +50,6 @@ var injectFields = []struct {
 	{"nd_tll", checkMAC},
 }
 
-// InjectFields returns the names of the packet header fields that an inject step can set.
-func InjectFields() []string {
-	names := make([]string, len(injectFields))
-	for i, f := range injectFields {
-		names[i] = f.name
-	}
-	return names
-}
-
 // rawFields returns one option of the inject command for each packet header field in injectFields.
 func rawFields() []part {
 	parts := make([]part, len(injectFields))

@@ -354,12 +354,6 @@ type Bound struct {
 	AtMost bool
 }
 
-// Exactly returns a Bound that accepts only n.
-func Exactly(n int) *Bound { return &Bound{N: n} }
-
-// AtMost returns a Bound that accepts any number up to n.
-func AtMost(n int) *Bound { return &Bound{N: n, AtMost: true} }
-
 // Holds reports whether n satisfies the bound: n must equal b.N, or be at most b.N if b.AtMost is set.
 func (b Bound) Holds(n int) bool { return n == b.N || (b.AtMost && n < b.N) }
 
@@ -370,9 +364,6 @@ func (b Bound) String() string {
 	}
 	return fmt.Sprint(b.N)
 }
-
-// Int returns a pointer to n, for the optional counts of steps.
-func Int(n int) *int { return &n }
 
 // join formats each element of the list with its String method, and joins the results with the separator.
 func join[T fmt.Stringer](list []T, separator string) string {

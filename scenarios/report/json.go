@@ -149,7 +149,7 @@ func (j *JSON) Step(s runner.Step) {
 	j.write(v)
 }
 
-// Stopped implements runner.Stopped. It receives a step that could not be run, and writes an ordinary object of kind
+// Stopped implements runner.Observer. It receives a step that could not be run, and writes an ordinary object of kind
 // "step", with the reason in "detail".
 func (j *JSON) Stopped(s runner.Step) { j.Step(s) }
 

@@ -17,6 +17,7 @@ import (
 // FAIL, info or skip) and the step. A failure is followed by the expected result, the actual result and the packet's
 // trace.
 type Text struct {
+	runner.Discard
 	W io.Writer
 	// Verbose also shows the steps that passed.
 	Verbose bool

@@ -13,13 +13,6 @@ import (
 	"towtank/sim/netpol"
 )
 
-// dnsTank is implemented by backends in which the servers of a scenario (Pods and hosts) can act as DNS resolvers.
-type dnsTank interface {
-	// Ask sends the query of x on a new connection, like sim.World.Ask.
-	Ask(f Flow, x dns.Exchange) (sim.Result, error)
-	// Publish sets the zone from which servers answer the agents' own lookups.
-	Publish(dns.Zone) error
-}
 
 func (s simulator) Publish(z dns.Zone) error {
 	s.World.Zone = z
@@ -85,10 +78,7 @@ func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 		r.domains.zone = dns.Zone{}
 	}
 	r.domains.zone[dns.Key(st.Name)] = name
-	if tank, can := r.tank.(dnsTank); can {
-		return tank.Publish(r.domains.zone)
-	}
-	return nil
+	return r.tank.Publish(r.domains.zone)
 }
 
 // Padding addresses come from the ranges that are reserved for benchmarks (RFC 2544, RFC 5180).
@@ -193,17 +183,13 @@ func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error)
 }
 
 func (r *Runner) queryDNS(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
-	tank, can := r.tank.(dnsTank)
-	if !can {
-		return x, res, f, skippedError{"the servers of this backend do not answer queries of DNS"}
-	}
 	if x, err = r.buildExchange(st, v6, tcp); err != nil {
 		return x, res, f, err
 	}
 	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
-	res, err = tank.Ask(f, x)
+	res, err = r.tank.Ask(f, x)
 	return x, res, f, asInvalidStep(err)
 }
 

@@ -9,11 +9,12 @@ import (
 )
 
 // stepRecorder is an Observer that records every step.
-type stepRecorder struct{ steps []runner.Step }
+type stepRecorder struct {
+	runner.Discard
+	steps []runner.Step
+}
 
 func (r *stepRecorder) Step(s runner.Step)       { r.steps = append(r.steps, s) }
-func (*stepRecorder) Invariant(runner.Invariant) {}
-func (*stepRecorder) End(runner.End)             {}
 
 // In unanswered, the comment after a probe is its expected Step.Why.
 const unanswered = `

@@ -1,18 +1,11 @@
 package runner
 
 import (
-	"errors"
 	"strings"
 
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
-
-// forgingTank is implemented by backends whose external hosts can forge tunnel packets.
-type forgingTank interface {
-	// Forge sends sim.ForgedFrame to a Pod's node, and reports whether the Pod received it.
-	Forge(from, pod Machine, v6 bool) (bool, error)
-}
 
 func (s simulator) Forge(from, pod Machine, v6 bool) (bool, error) {
 	src, err := s.source(from)
@@ -27,10 +20,6 @@ func (s simulator) Forge(from, pod Machine, v6 bool) (bool, error) {
 }
 
 func (r *Runner) forge(t lang.Forge, s *Step) error {
-	tank, can := r.tank.(forgingTank)
-	if !can {
-		return asInvalidStep(errors.New("forge: this backend cannot forge tunnel packets"))
-	}
 	from, err := r.source(t.From)
 	if err != nil {
 		return r.failOrAbort(s, err)
@@ -51,7 +40,7 @@ func (r *Runner) forge(t lang.Forge, s *Step) error {
 		return nil
 	}
 	var arrived bool
-	steps := r.tank.Traced(func() { arrived, err = tank.Forge(from, pod, v6) })
+	steps := r.tank.Traced(func() { arrived, err = r.tank.Forge(from, pod, v6) })
 	if err != nil {
 		return asInvalidStep(err)
 	}

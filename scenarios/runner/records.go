@@ -15,15 +15,6 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// recordingTank is implemented by backends that can read the records that agents keep of allowed and denied
-// connections.
-type recordingTank interface {
-	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
-	// in flight.
-	Connections(node string, q flowrecord.Query) (flowrecord.Page, error)
-	// Conntrack returns the conntrack entries of a node's switch in the given zones.
-	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
-}
 
 func (s simulator) Connections(node string, q flowrecord.Query) (flowrecord.Page, error) {
 	return s.node(node).Connections(q)
@@ -35,15 +26,10 @@ func (s simulator) Conntrack(node string, zones []uint16) ([]datapath.ConntrackE
 
 // runRecordsStep runs the steps observe and expect-records.
 func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
-	tank, can := r.tank.(recordingTank)
-	if !can {
-		s.skip("this backend does not read the agents' records")
-		return nil
-	}
 	if t, is := st.(lang.Observe); is {
 		return r.forEachNode(t.Node, func(node string) error {
 			// An agent that is down is not observed.
-			_, _ = tank.Connections(node, flowrecord.Query{Watch: true, Last: -1})
+			_, _ = r.tank.Connections(node, flowrecord.Query{Watch: true, Last: -1})
 			return nil
 		})
 	}
@@ -56,13 +42,13 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 	var all []flowrecord.Record
 	lost := 0
 	err := r.forEachNode(t.Node, func(node string) error {
-		p, err := tank.Connections(node, flowrecord.Query{})
+		p, err := r.tank.Connections(node, flowrecord.Query{})
 		all = append(all, p.Records...)
 		lost = lost + int(p.Lost+p.LostDenied+p.Overwritten)
 		if err != nil || !t.Conntrack {
 			return err
 		}
-		entries, err := tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
+		entries, err := r.tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
 		for _, why := range records.AgainstConntrack(p.Records, entries, p.Now.Add(-minConntrackLifetime)) {
 			s.fail("%s: %s", node, why)
 		}

@@ -56,7 +56,6 @@ type Step struct {
 	failure.Details
 }
 
-
 // setReason records why the step had an unexpected result.
 func (s *Step) setReason(why failure.Reason) {
 	s.Why = why.Text
@@ -181,7 +180,6 @@ type Invariant struct {
 	Symptom invariant.Symptom
 }
 
-
 // End is the overall result of running one scenario file.
 type End struct {
 	File    string
@@ -224,10 +222,23 @@ type Note struct {
 // Observer receives the results of a run as they occur.
 type Observer interface {
 	Step(Step)
+	// Stopped receives a step whose error stops the run, in place of Step. Run returns that error too.
+	Stopped(Step)
 	Invariant(Invariant)
 	End(End)
 }
 
-// Stopped is an optional interface of an Observer. If an error in a step stops the run, the Runner passes that step to
-// Stopped, and not to Observer.Step. An Observer without this method learns of the step only from the run's error.
-type Stopped interface{ Stopped(Step) }
+// Discard is an Observer that ignores all results. Embed it in an Observer that needs only some of them.
+type Discard struct{}
+
+// Step implements Observer.
+func (Discard) Step(Step) {}
+
+// Stopped implements Observer.
+func (Discard) Stopped(Step) {}
+
+// Invariant implements Observer.
+func (Discard) Invariant(Invariant) {}
+
+// End implements Observer.
+func (Discard) End(End) {}

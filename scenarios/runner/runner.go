@@ -301,10 +301,8 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	if err != nil {
 		r.dropRound()
 		r.failed++
-		if o, ok := r.observer.(Stopped); ok {
-			s.fail("%v", err)
-			o.Stopped(s)
-		}
+		s.fail("%v", err)
+		r.observer.Stopped(s)
 		return err
 	}
 	if s.Outcome == Skip {

@@ -11,11 +11,12 @@ import (
 )
 
 // outcomeRecorder is an Observer that records the outcome of each step.
-type outcomeRecorder struct{ list []string }
+type outcomeRecorder struct {
+	runner.Discard
+	list []string
+}
 
 func (o *outcomeRecorder) Step(s runner.Step)       { o.list = append(o.list, string(s.Outcome)) }
-func (*outcomeRecorder) Invariant(runner.Invariant) {}
-func (*outcomeRecorder) End(runner.End)             {}
 
 // A step that uses the connection of a skipped step is skipped too.
 func TestWhatFollowsASkippedStep(t *testing.T) {

@@ -64,12 +64,6 @@ func (r *Runner) checkAction(step lang.Step, id subject.Step) {
 	}
 }
 
-// faultCounter is implemented by backends that count how often injected faults occur.
-type faultCounter interface {
-	// FaultHits returns how often each of the node's faults has occurred, in the order in which they were injected.
-	FaultHits(node string) []int
-}
-
 func (s simulator) FaultHits(name string) []int {
 	if n := s.node(name); n != nil {
 		return n.FaultHits()
@@ -78,9 +72,7 @@ func (s simulator) FaultHits(name string) []int {
 }
 
 func (r *Runner) countFaults() {
-	if counter, can := r.tank.(faultCounter); can {
-		r.subjects.conditions.CountFaults(counter.FaultHits)
-	}
+	r.subjects.conditions.CountFaults(r.tank.FaultHits)
 }
 
 // excusedLoss reports a lost connection that the invariants have accepted only because of a host command.

@@ -95,7 +95,10 @@ func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.M
 	return res, nil
 }
 
-type sweepObserver struct{ res *sweepResult }
+type sweepObserver struct {
+	Discard
+	res *sweepResult
+}
 
 func (o *sweepObserver) Step(s Step) {
 	if s.Outcome == Fail {
@@ -110,4 +113,3 @@ func (o *sweepObserver) Invariant(i Invariant) {
 	}
 }
 
-func (o *sweepObserver) End(End) {}

@@ -6,9 +6,12 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
+	"towtank/agent/observe/flowrecord"
+	"towtank/datapath"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/dns"
 	"towtank/sim/kube"
 )
 
@@ -44,6 +47,21 @@ type Tank interface {
 	Inject(from Machine, fields []sim.Field) (sim.Injected, error)
 	// Traced calls sendPackets, and returns the trace of the packets that this function sends.
 	Traced(sendPackets func()) []TraceLine
+
+	// Ask sends the DNS query of x on a new connection, like sim.World.Ask. Publish sets the zone from which the
+	// servers of the scenario answer the agents' own lookups.
+	Ask(f Flow, x dns.Exchange) (sim.Result, error)
+	Publish(dns.Zone) error
+	// Forge sends sim.ForgedFrame from an external host to a Pod's node, and reports whether the Pod received it.
+	Forge(from, pod Machine, v6 bool) (bool, error)
+
+	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
+	// in flight.
+	Connections(node string, q flowrecord.Query) (flowrecord.Page, error)
+	// Conntrack returns the conntrack entries of a node's switch in the given zones.
+	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
+	// FaultHits returns how often each of the node's faults has occurred, in the order in which they were injected.
+	FaultHits(node string) []int
 
 	// Objects returns, as text, the node's datapath objects in the units for which matchUnit returns true. A unit is a
 	// group of flows, routes and rules that an agent installs together.

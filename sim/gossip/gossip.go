@@ -104,11 +104,8 @@ func New(c Config) *Members {
 	return &Members{Config: c, ids: map[string]nodeID{}}
 }
 
-// Start adds the agent of the named node, as ready. The agent knows no other members until SetPeers is called.
-func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
-
-// StartAs is like Start, with r as the agent's initial readiness.
-func (m *Members) StartAs(node string, r boundary.Readiness) {
+// Start is like Start, with r as the agent's initial readiness.
+func (m *Members) Start(node string, r boundary.Readiness) {
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(node))
 	cfg := membership.Config{

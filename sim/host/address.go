@@ -265,16 +265,6 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
-// IsDeprecated reports whether the link has the address ip with a preferred lifetime of 0.
-func (l *Link) IsDeprecated(ip netip.Addr) bool {
-	for _, a := range l.ns.sortedAddresses() {
-		if a.link == l && a.Prefix.Addr() == ip {
-			return a.Deprecated
-		}
-	}
-	return false
-}
-
 // Holds reports whether the given address is assigned to a link of the namespace, or has a proxy neighbour entry. It
 // ignores the addresses on kube-ipvs0, which kube-proxy in IPVS mode binds on every node.
 func (n *Netns) Holds(a netip.Addr) bool {

@@ -81,9 +81,6 @@ func (l *Link) TxOffload() bool { return !l.txOffloadOff }
 // Peer returns the other side of a veth pair, or of a pair that AddFunction created. It returns nil for other links.
 func (l *Link) Peer() *Link { return l.peer }
 
-// Netns returns the namespace that the link is in.
-func (l *Link) Netns() *Netns { return l.ns }
-
 // isRunning reports whether the link can carry frames. The link must be up and have a carrier. A veth also needs its
 // peer to be up, and a VLAN link needs its parent to be running.
 func (l *Link) isRunning() bool {

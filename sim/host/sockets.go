@@ -59,9 +59,6 @@ func (s *sockets) reboot() {
 	s.sessions = map[session]bool{}
 }
 
-// Echo is a Handler that sends the payload back.
-func Echo(in *packet.Packet) *packet.Packet { return &packet.Packet{Payload: in.Payload} }
-
 // Listen serves the given port on all addresses with the handler fn. For TCP, the handler is called for each SYN, and
 // its reply becomes the SYN+ACK. The handler is then called for each packet of the connection that has PSH or a
 // payload. Calling Listen again for the port replaces the handler, and a nil handler closes the port.

@@ -113,9 +113,6 @@ func (c *Cluster) watchFault(client string, k Kind) *watchFault {
 	return g
 }
 
-// Kinds returns the kinds that the stream watches, in the order given to Watch.
-func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
-
 // Select filters the watch of kind k, like a field selector. If the filter returns false for an object, the queued and
 // future events about that object are dropped. Later relists are not filtered. The caller must ensure that a filter
 // which has accepted an object also accepts all later versions of that object.

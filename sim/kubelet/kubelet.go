@@ -43,6 +43,17 @@ type Shell[N comparable] interface {
 	Call(verb boundary.CNIVerb, s *Sandbox[N], done func(boundary.CNIReply))
 	// After calls f once d has passed. timerName describes the timer.
 	After(d time.Duration, timerName string, f func()) boundary.Timer
+	// Later is like After, but starts a background timer. Settling does not wait for such timers, because they may
+	// repeat forever.
+	Later(d time.Duration, timerName string, f func()) boundary.Timer
+
+	// ListensOnDemand reports whether the Shell asks Kubelet.Listens for each connection, instead of opening sockets.
+	ListensOnDemand() bool
+	// PortsClosed is called when a Pod has stopped listening on some ports.
+	PortsClosed()
+	// StopServers closes the sockets of s. It is called before the Pod object is removed, because the Pod's network
+	// policies may be removed with it.
+	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
 // Kubelet simulates the kubelets of all nodes: it starts and stops their Pods. It reaches the API server, CNI and
@@ -235,7 +246,7 @@ func (k *Kubelet[N]) Look(key string) {
 	switch {
 	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
 	case held:
-		r.retryTimer = k.later(initialRetryBackoff, "retry "+key, func() { k.retry(r) })
+		r.retryTimer = k.shell.Later(initialRetryBackoff, "retry "+key, func() { k.retry(r) })
 	case object.Spec.HostNetwork:
 		k.startOnHost(r, object)
 	default:

@@ -18,22 +18,6 @@ import (
 //	    └────────────│── backoff ─┘
 //	                 └── deleted: each container stops after its preStop hook ──▶ the Pod is removed
 
-// Watcher is an optional interface for a Shell, the environment of a Kubelet. A Shell that implements it provides
-// background timers, and is notified when a Pod closes ports.
-type Watcher interface {
-	// Later is like Shell.After, but starts a background timer. Settling does not wait for such timers, because they
-	// may repeat forever.
-	Later(d time.Duration, what string, f func()) boundary.Timer
-	// PortsClosed is called when a Pod has stopped listening on some ports.
-	PortsClosed()
-}
-
-// timerShell is an optional interface for a Shell that provides background timers, which the simulation does not wait
-// for. Such a Shell need not implement the rest of Watcher.
-type timerShell interface {
-	Later(d time.Duration, what string, f func()) boundary.Timer
-}
-
 // The bounds of the restart backoff for containers that keep exiting, as in Kubernetes.
 const (
 	initialRestartBackoff = 10 * time.Second
@@ -66,7 +50,7 @@ func (k *Kubelet[N]) Busy() bool { return k.awaitedTimers > 0 }
 func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, timerName string, f func()) {
 	awaited = awaited && !k.RealTime
 	t := &processTimer{awaited: awaited}
-	start := k.later
+	start := k.shell.Later
 	if awaited {
 		start = k.shell.After
 		k.awaitedTimers++
@@ -79,15 +63,6 @@ func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, timerN
 			f()
 		}
 	})
-}
-
-// later starts a background timer, which the simulation does not wait for. If the Shell has no background timers, later
-// starts an ordinary timer.
-func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
-	if w, ok := k.shell.(timerShell); ok {
-		return w.Later(d, what, f)
-	}
-	return k.shell.After(d, what, f)
 }
 
 func (k *Kubelet[N]) release(t *processTimer) {
@@ -192,21 +167,15 @@ func (k *Kubelet[N]) terminate(r *podState[N], object *corev1.Pod) {
 	for _, s := range kube.StopsOf(object) {
 		k.after(r, s.After, true, "stop "+s.Container.Name+" of", func() {
 			ports.stop(&Gap{Kind: Stopped, Pod: r.key, After: s.After, Stop: s})
-			k.notifyPortsClosed()
+			k.shell.PortsClosed()
 		})
 	}
 	k.after(r, kube.Lingers(object), true, "remove", func() {
-		if shell, ok := k.shell.(serverStopper[N]); ok && r.sandbox != nil {
-			shell.StopServers(r.sandbox, Served(object))
+		if r.sandbox != nil {
+			k.shell.StopServers(r.sandbox, Served(object))
 		}
 		remove()
 	})
-}
-
-// serverStopper is implemented by a Shell whose Pods have real sockets. These must be closed before the Pod object is
-// removed, because the Pod's network policies may be removed with it.
-type serverStopper[N comparable] interface {
-	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
 // awaitAvailable sets a timer for the moment at which a ready Pod has been ready for minReadySeconds. The timer reruns
@@ -240,7 +209,7 @@ func (k *Kubelet[N]) killProcesses(r *podState[N]) {
 				s.After = 0
 				p.stop(&Gap{Kind: Stopped, Pod: r.key, Stop: s})
 			}
-			k.notifyPortsClosed()
+			k.shell.PortsClosed()
 		}
 		r.ports = nil
 	}
@@ -248,13 +217,7 @@ func (k *Kubelet[N]) killProcesses(r *podState[N]) {
 
 func (k *Kubelet[N]) closePorts(p *portState, gap *Gap) {
 	p.gap = gap
-	k.notifyPortsClosed()
-}
-
-func (k *Kubelet[N]) notifyPortsClosed() {
-	if w, ok := k.shell.(Watcher); ok {
-		w.PortsClosed()
-	}
+	k.shell.PortsClosed()
 }
 
 func firstStop(object *corev1.Pod) kube.Stop {

@@ -118,9 +118,9 @@ func (k *Kubelet[N]) serviceTargetPorts(p *portState) (list []kube.PodPort) {
 
 // portsToOpen returns the ports on which servers should be started in a Pod's new sandbox. These are the ports from
 // Served, plus the target ports of the Pod's current Services if the Pod declares no ports. The target ports are left
-// out if the Shell implements Watcher, because such a Shell checks them on demand with Listens.
+// out if the Shell listens on demand.
 func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPort {
-	if _, isWatcher := k.shell.(Watcher); isWatcher {
+	if k.shell.ListensOnDemand() {
 		return Served(object)
 	}
 	return union(Served(object), k.serviceTargetPorts(p))

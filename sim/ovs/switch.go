@@ -71,8 +71,6 @@ type Config struct {
 	LostAt func(p *packet.Packet, last *openflow.Flow)
 }
 
-
-
 // PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.
 type PacketIn struct {
 	Packet   *packet.Packet
@@ -200,9 +198,6 @@ func (s *Switch) Start() {
 	s.stopped = false
 	s.refreshOFPorts()
 }
-
-// Stopped reports whether vswitchd is not running.
-func (s *Switch) Stopped() bool { return s.stopped }
 
 // Counters returns the counts of unusual packet outcomes since the switch was created. It does not cover the packets
 // that the kernel datapath handles by its cached flows after Stop.

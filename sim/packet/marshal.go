@@ -361,10 +361,6 @@ func (p *Packet) unmarshalICMP(b []byte) error {
 	return nil
 }
 
-// MarshalUDP returns the wire format of the UDP packet p, with the given data as its payload. It is the same as
-// MarshalData.
-func MarshalUDP(p *Packet, data []byte) ([]byte, error) { return MarshalData(p, data) }
-
 // MarshalData returns the wire format of the UDP or TCP packet p, as an Ethernet frame with the given data as its
 // payload.
 func MarshalData(p *Packet, data []byte) ([]byte, error) {

@@ -59,6 +59,3 @@ func (l *Log) print() {
 
 // Hash returns a hash of all lines so far, as 16 hexadecimal digits.
 func (l *Log) Hash() string { return hex.EncodeToString(l.h.Sum(nil))[:16] }
-
-// Lines returns the number of lines.
-func (l *Log) Lines() int { return l.lines }

@@ -159,12 +159,6 @@ func (q *Queue) ForgetIdle() {
 	maps.DeleteFunc(q.lanes, func(_ string, l *lane) bool { return l.head == len(l.events) && !l.held })
 }
 
-// Empty reports whether a lane has no events.
-func (q *Queue) Empty(laneName string) bool {
-	l := q.lanes[laneName]
-	return l == nil || l.head == len(l.events)
-}
-
 // update adds lane l to q.active if the lane has an event that may run, and otherwise removes the lane from that list.
 func (q *Queue) update(l *lane) {
 	runnable := l.head < len(l.events) && !l.held
@@ -334,13 +328,6 @@ func (q *Queue) Await(cond func() bool, limit time.Duration) error {
 		q.now = maxTime(q.now, t.at)
 	}
 	return ErrLivelock
-}
-
-// WorkLeft reports whether any event is ready to run, or any timer of the class boundary.Work is pending. It ignores
-// the events of paused lanes.
-func (q *Queue) WorkLeft() bool {
-	_, work := q.earliest(false)
-	return work || len(q.active) > 0
 }
 
 // Ran returns the number of events that ran so far.

@@ -12,7 +12,6 @@ import (
 	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/datapath/ctscan"
 	"towtank/datapath/openflow"
 )
 
@@ -128,7 +127,7 @@ func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConn
 		}
 		then(all, err == nil)
 	}
-	ctscan.OpenConnectionsAs(h.seams.KernelConnections, as, done)
+	h.seams.OpenConnections(as, done)
 }
 
 func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.EgressConnection) {

@@ -134,7 +134,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	began := time.Now()
 	defer start(b, node.options)()
 	cold := watched.awaitIdle(b).Sub(began)
-	bare, err := ovs.Connect(ovs.Config{
+	bare, err := ovs.Connect(context.Background(), ovs.Config{
 		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow,
 		Control: node.options.Control, Post: func(f func()) { f() },
 	})

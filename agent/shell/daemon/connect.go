@@ -89,7 +89,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 	o := &n.o
 	waiting := waitLog{log: o.Log.WithValues("bridge", o.Bridge), message: "Waiting for Open vSwitch"}
 	for {
-		sw, err := ovs.ConnectContext(ctx, ovs.Config{
+		sw, err := ovs.Connect(ctx, ovs.Config{
 			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
 			Offload: o.Settings.HardwareOffload, ChecksWindows: kernelChecksTCPWindows(),
 			Port:       func(e datapath.PortEvent) { n.handle(e) },

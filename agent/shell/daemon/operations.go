@@ -138,12 +138,8 @@ type countedConnections struct {
 	o      *operations
 }
 
-func (c countedConnections) OpenConnections(done func([]datapath.OpenConnection, error)) {
-	c.kernel.OpenConnections(untilResult(c.o, done))
-}
-
-func (c countedConnections) OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
-	ctscan.OpenConnectionsAs(c.kernel, snatIPs, untilResult(c.o, done))
+func (c countedConnections) OpenConnections(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+	c.kernel.OpenConnections(snatIPs, untilResult(c.o, done))
 }
 
 func (c countedConnections) RestoreConnections(list []datapath.OpenConnection, done func(error)) {

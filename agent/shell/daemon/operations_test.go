@@ -12,8 +12,6 @@ import (
 	"towtank/agent"
 	"towtank/agent/boundary/routerprobe"
 	"towtank/datapath"
-	"towtank/datapath/ctscan"
-	"towtank/datapath/linux"
 )
 
 // slowHost leaves the result of an announcement to the test.
@@ -64,17 +62,13 @@ func TestARouterWatchCountsUntilItsFirstResult(t *testing.T) {
 	g.Expect(o.count()).To(BeZero())
 }
 
-var _ ctscan.FilteredConnections = (*linux.Host)(nil)
-
 // filteringKernel records the addresses by which it should filter conntrack, and never replies.
 type filteringKernel struct {
 	datapath.KernelConnections
 	snatIPs []netip.Addr
 }
 
-func (k *filteringKernel) OpenConnections(func([]datapath.OpenConnection, error)) {}
-
-func (k *filteringKernel) OpenConnectionsAs(snatIPs []netip.Addr, _ func([]datapath.OpenConnection, error)) {
+func (k *filteringKernel) OpenConnections(snatIPs []netip.Addr, _ func([]datapath.OpenConnection, error)) {
 	k.snatIPs = snatIPs
 }
 
@@ -87,7 +81,7 @@ func TestTheKernelFiltersCountedConnections(t *testing.T) {
 	o.track(&seams)
 
 	egressIPs := []netip.Addr{netip.MustParseAddr("172.18.0.50")}
-	ctscan.OpenConnectionsAs(seams.Connections, egressIPs, func([]datapath.OpenConnection, error) {})
+	seams.Connections.OpenConnections(egressIPs, func([]datapath.OpenConnection, error) {})
 	g.Expect(kernel.snatIPs).To(Equal(egressIPs))
 	g.Expect(o.count()).To(Equal(1))
 }

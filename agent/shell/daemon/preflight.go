@@ -27,7 +27,7 @@ func Preflight(ctx context.Context, o Options) error {
 	}
 	var lastErr error
 	for {
-		sw, err := ovs.ConnectContext(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
+		sw, err := ovs.Connect(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
 			Control: o.Control, Post: func(func()) {}})
 		if err == nil {
 			defer sw.Close()

@@ -57,9 +57,7 @@ func (u signalAwareObserver) Step(s runner.Step) {
 
 func (u signalAwareObserver) Stopped(s runner.Step) {
 	u.exitIfSignalled()
-	if o, ok := u.Observer.(runner.Stopped); ok {
-		o.Stopped(s)
-	}
+	u.Observer.Stopped(s)
 }
 
 func (u signalAwareObserver) Invariant(i runner.Invariant) {

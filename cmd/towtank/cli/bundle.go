@@ -30,7 +30,7 @@ func (o *clusterOptions) flags(c *cobra.Command) {
 
 // open connects to the selected cluster, and returns a source that reads its objects and nodes.
 func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
-	c, err := remote.ConnectTo(o.kubeconfig, o.context)
+	c, err := remote.Connect(o.kubeconfig, o.context)
 	if err != nil {
 		return nil, &exitError{exitUnavailable, fmt.Errorf("no cluster: %w", err)}
 	}

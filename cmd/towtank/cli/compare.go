@@ -56,6 +56,7 @@ run here, or the file does not run on both backends.`,
 
 // backendRun is an observer that records the steps and the end of a scenario's run on one backend.
 type backendRun struct {
+	runner.Discard
 	datapath string // the datapath that the simulator models; empty for the default
 	name     string
 	steps    []runner.Step
@@ -64,7 +65,6 @@ type backendRun struct {
 
 func (s *backendRun) Step(x runner.Step) { s.steps = append(s.steps, x) }
 
-func (s *backendRun) Invariant(runner.Invariant) {}
 
 func (s *backendRun) End(e runner.End) { s.end = e }
 

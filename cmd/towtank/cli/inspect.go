@@ -168,6 +168,7 @@ func stripFinalPosition(err error, f *lang.File) error {
 // lastStepObserver remembers the last step of a scenario's run. It also keeps a one-line summary of each earlier step
 // that failed, and of each violated invariant.
 type lastStepObserver struct {
+	runner.Discard
 	index  int
 	step   runner.Step
 	failed []string
@@ -200,7 +201,6 @@ func (l *lastStepObserver) addFailure(line string) {
 	}
 }
 
-func (l *lastStepObserver) End(runner.End) {}
 
 // printFailures prints up to maxFailures recorded failures, followed by the towtank run command that explains them.
 func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) {

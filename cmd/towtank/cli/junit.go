@@ -19,9 +19,7 @@ func (b teeObserver) Step(s runner.Step) {
 
 func (b teeObserver) Stopped(s runner.Step) {
 	for _, o := range []runner.Observer{b.first, b.second} {
-		if o, ok := o.(runner.Stopped); ok {
-			o.Stopped(s)
-		}
+		o.Stopped(s)
 	}
 }
 

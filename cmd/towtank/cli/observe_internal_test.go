@@ -105,11 +105,7 @@ metadata: {name: web}
 spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, egressIP: 172.18.0.60}
 `
 
-type silentObserver struct{}
 
-func (silentObserver) Step(runner.Step)           {}
-func (silentObserver) Invariant(runner.Invariant) {}
-func (silentObserver) End(runner.End)             {}
 
 // runObservedShop runs the scenario observedShop, and returns its cluster.
 func runObservedShop(t *testing.T) *observedWorld {
@@ -120,7 +116,7 @@ func runObservedShop(t *testing.T) *observedWorld {
 	}
 	w := &observedWorld{}
 	options := runner.Options{Seed: 1, NoEnd: true, Hook: func(world *sim.World) { w.World = world }}
-	if end, err := runner.Run(f, options, silentObserver{}); err != nil || end.Outcome != runner.Pass {
+	if end, err := runner.Run(f, options, runner.Discard{}); err != nil || end.Outcome != runner.Pass {
 		t.Fatal(end.Outcome, err)
 	}
 	return w

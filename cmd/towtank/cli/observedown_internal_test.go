@@ -76,7 +76,7 @@ func execSource(t *testing.T, handler http.HandlerFunc) *bundle.Source {
 			fmt.Fprint(w, `{"items": []}`)
 		}
 	})
-	c, err := remote.ConnectTo(file, "real")
+	c, err := remote.Connect(file, "real")
 	NewWithT(t).Expect(err).NotTo(HaveOccurred())
 	s, err := bundle.Open(t.Context(), c)
 	NewWithT(t).Expect(err).To(MatchError(remote.ErrNoAgent))

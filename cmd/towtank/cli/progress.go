@@ -118,9 +118,7 @@ func (w *progressObserver) Step(s runner.Step) {
 }
 
 func (w *progressObserver) Stopped(s runner.Step) {
-	if o, ok := w.Observer.(runner.Stopped); ok {
-		o.Stopped(s)
-	}
+	w.Observer.Stopped(s)
 }
 
 func (w *progressObserver) End(e runner.End) {

@@ -259,6 +259,7 @@ func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 
 // tailObserver prints only the last steps of a scenario's run, starting at a given step index.
 type tailObserver struct {
+	runner.Discard
 	text *report.Text
 	from int
 }
@@ -269,9 +270,7 @@ func (l *tailObserver) Step(s runner.Step) {
 	}
 }
 
-func (l *tailObserver) Invariant(runner.Invariant) {}
 
-func (l *tailObserver) End(runner.End) {}
 
 // noEndObserver prints a run as text but omits the final result line, which the caller prints itself.
 type noEndObserver struct{ *report.Text }

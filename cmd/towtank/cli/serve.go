@@ -178,7 +178,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 	}()
 	key := rand.Text()
-	cluster, err := remote.Connect(o.kubeconfig)
+	cluster, err := remote.Connect(o.kubeconfig, "")
 	if err != nil {
 		return &exitError{exitUnavailable, err}
 	}

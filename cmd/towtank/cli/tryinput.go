@@ -302,7 +302,7 @@ func (in *tryInput) cluster() (*inputs.Set, error) {
 	if in.clusterCache != nil {
 		return in.clusterCache, nil
 	}
-	c, err := remote.ConnectTo(in.kubeconfig, in.context)
+	c, err := remote.Connect(in.kubeconfig, in.context)
 	if err != nil {
 		return nil, fmt.Errorf("no cluster: %w", err)
 	}

@@ -284,14 +284,6 @@ func (c *Client) Ports() []*ovsdb.Port {
 	return out
 }
 
-// PortEvent returns the latest state of the named port; ok is false if the port does not exist.
-func (c *Client) PortEvent(name string) (e datapath.PortEvent, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e, ok = c.lastEvents[name]
-	return e, ok
-}
-
 // HasBridge reports whether there is a bridge of this name.
 func (c *Client) HasBridge(name string) bool {
 	c.mu.Lock()

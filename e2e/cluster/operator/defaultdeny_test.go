@@ -106,7 +106,7 @@ func newApplication(c *cluster) *application {
 
 // connect starts a server in each Pod.
 func (a *application) connect() {
-	api, err := remote.Connect("")
+	api, err := remote.Connect("", "")
 	a.Expect(err).NotTo(HaveOccurred())
 	a.peers = map[string][]*peer.Client{}
 	for _, app := range append(slices.Collect(maps.Keys(replicasByApp)), "client") {

@@ -23,7 +23,7 @@ import (
 // to the cluster.
 func TestDiagnose(t *testing.T) {
 	c := newShop(t, "sound", "selector", "flow", "policy")
-	api, err := remote.Connect("")
+	api, err := remote.Connect("", "")
 	c.Expect(err).NotTo(HaveOccurred())
 	client, _, err := api.Peer("shop", "client")
 	c.Expect(err).NotTo(HaveOccurred())

@@ -29,7 +29,7 @@ const poolManifests = `{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool,
 // towtank check must fail during each outage, name its cause, and pass again after the repair.
 func TestDiagnoseOutages(t *testing.T) {
 	c := newShop(t, "web", "lost")
-	api, err := remote.Connect("")
+	api, err := remote.Connect("", "")
 	c.Expect(err).NotTo(HaveOccurred())
 	web, _, err := api.Peer("shop", "web")
 	c.Expect(err).NotTo(HaveOccurred())

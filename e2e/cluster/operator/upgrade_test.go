@@ -35,7 +35,7 @@ func TestUpgrade(t *testing.T) {
   spec: {appliedTo: {podSelector: {matchLabels: {app: client}}}, externalIPPool: shop, egressIP: %[1]s}}`, egress))
 	t.Cleanup(func() { c.run("kubectl delete egress/shop externalippool/shop") })
 
-	api, err := remote.Connect("")
+	api, err := remote.Connect("", "")
 	c.Expect(err).NotTo(HaveOccurred())
 	client, _, err := api.Peer("shop", "client")
 	c.Expect(err).NotTo(HaveOccurred())

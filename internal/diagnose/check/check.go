@@ -109,7 +109,7 @@ func splitTimeout(timeout time.Duration) timeouts {
 // Run checks the cluster once, and returns the results. It deletes its test Namespace at the end, also on an error or a
 // signal.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	remoteCluster, err := remote.ConnectTo(o.Kubeconfig, o.Context)
+	remoteCluster, err := remote.Connect(o.Kubeconfig, o.Context)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}

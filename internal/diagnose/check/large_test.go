@@ -124,7 +124,7 @@ func clusterAt(t testing.TB, api http.Handler) *cluster {
 	text := fmt.Appendf(nil, "clusters: [{name: c, cluster: {server: %q}}]\n"+
 		"contexts: [{name: c, context: {cluster: c}}]\n", server.URL)
 	g.Expect(os.WriteFile(file, text, 0o600)).To(Succeed())
-	way, err := remote.ConnectTo(file, "c")
+	way, err := remote.Connect(file, "c")
 	g.Expect(err).NotTo(HaveOccurred())
 	return &cluster{Cluster: way}
 }

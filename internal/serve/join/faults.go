@@ -100,8 +100,9 @@ func (n *Nodes) Faults() (lines []string) {
 }
 
 // lastStepObserver remembers the result of the last scenario step. It is used if Options.Observer is nil.
-type lastStepObserver struct{ last runner.Step }
+type lastStepObserver struct {
+	runner.Discard
+	last runner.Step
+}
 
 func (l *lastStepObserver) Step(s runner.Step)       { l.last = s }
-func (*lastStepObserver) Invariant(runner.Invariant) {}
-func (*lastStepObserver) End(runner.End)             {}

@@ -58,6 +58,8 @@ func (manifestError) Is(target error) bool { return target == runner.ErrCall }
 // failureCollector collects the details of the steps that fail in a scenario run.
 type failureCollector []string
 
+func (*failureCollector) Stopped(runner.Step) {}
+
 func (f *failureCollector) Step(s runner.Step) {
 	if s.Outcome == runner.Fail {
 		*f = append(*f, s.Detail)

@@ -87,12 +87,15 @@ func TestDomainNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := runner.Run(file, runner.Options{NoEnd: true}, mustPass{t}); err != nil {
+	if _, err := runner.Run(file, runner.Options{NoEnd: true}, mustPass{t: t}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-type mustPass struct{ t *testing.T }
+type mustPass struct {
+	runner.Discard
+	t *testing.T
+}
 
 func (m mustPass) Step(s runner.Step) {
 	if s.Outcome == runner.Fail {
@@ -102,7 +105,6 @@ func (m mustPass) Step(s runner.Step) {
 
 func (m mustPass) Invariant(i runner.Invariant) { m.t.Errorf("%+v", i) }
 
-func (mustPass) End(runner.End) {}
 
 func TestExpectationsWithDomainNames(t *testing.T) {
 	input := named + deployment("old", 1, "", "") + service("db", "old", "", "{port: 80}") +

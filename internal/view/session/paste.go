@@ -24,12 +24,3 @@ func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	}
 	return &Pasted{Text: string(p.File.Format()), Left: p.Omitted, plan: p}, nil
 }
-
-// Locate rewrites the API validation errors in err, so that they refer to positions in the original manifest files
-// instead of the generated scenario.
-func (p *Pasted) Locate(err error) error {
-	if p.plan == nil {
-		return err
-	}
-	return p.plan.Locate(err)
-}

@@ -75,12 +75,6 @@ type runKey struct {
 	step   int
 }
 
-// JSON handles a JSON-encoded Request and returns the JSON-encoded Response. If the simulator panics, the Response has
-// the panic's text as an error.
-func (s *Session) JSON(request []byte) (response []byte) {
-	return s.JSONContext(context.Background(), request)
-}
-
 // JSONContext is like JSON, but can be cancelled. Once ctx is done, the simulation stops at its next event, and the
 // Response has an error. A table that compares two sets of manifests (Request.Against) cannot be cancelled.
 func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
@@ -184,7 +178,7 @@ func (s *Session) runUntilStep(q Request) error {
 			s.live = l
 			s.liveKey = key
 		},
-	}, nopObserver{})
+	}, runner.Discard{})
 	if s.live == nil {
 		return cmp.Or(err, errNoCluster)
 	}
@@ -193,11 +187,7 @@ func (s *Session) runUntilStep(q Request) error {
 
 var errNoCluster = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
 
-type nopObserver struct{}
 
-func (nopObserver) Step(runner.Step)           {}
-func (nopObserver) Invariant(runner.Invariant) {}
-func (nopObserver) End(runner.End)             {}
 
 func (s *Session) try(q Request) (*record.Packet, error) {
 	step, err := lang.ParseStep("probe " + q.From + " -> " + q.To)

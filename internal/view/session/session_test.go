@@ -24,11 +24,7 @@ func read(t testing.TB, path string) string {
 	return string(data)
 }
 
-type nopObserver struct{}
 
-func (nopObserver) Step(runner.Step)           {}
-func (nopObserver) Invariant(runner.Invariant) {}
-func (nopObserver) End(runner.End)             {}
 
 // Recording changes nothing in a run: its event log has the same hash.
 func TestRecordedRunIsTheSame(t *testing.T) {
@@ -38,7 +34,7 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := runner.Run(f, runner.Options{Seed: 3}, nopObserver{})
+		plain, err := runner.Run(f, runner.Options{Seed: 3}, runner.Discard{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +178,7 @@ func BenchmarkPlain(b *testing.B) {
 	source := read(b, first)
 	for b.Loop() {
 		f, _ := lang.Parse("", []byte(source))
-		runner.Run(f, runner.Options{Seed: 1, NoEnd: true}, nopObserver{})
+		runner.Run(f, runner.Options{Seed: 1, NoEnd: true}, runner.Discard{})
 	}
 }
 
@@ -221,7 +217,7 @@ items:
 	}
 	var live *runner.Live
 	if _, err := runner.Run(f, runner.Options{Seed: 1, NoEnd: true, Live: func(l *runner.Live) { live = l }},
-		nopObserver{}); err != nil {
+		runner.Discard{}); err != nil {
 		t.Fatal(err)
 	}
 	if got := table.Objects(kube.KindPod, live.World().Kube.List(kube.KindPod)); strings.Count(got, "\n") != 2 ||

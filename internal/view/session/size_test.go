@@ -28,7 +28,7 @@ func mustPass(t testing.TB, text string, o runner.Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if end, err := runner.Run(f, o, nopObserver{}); err != nil || end.Outcome != runner.Pass {
+	if end, err := runner.Run(f, o, runner.Discard{}); err != nil || end.Outcome != runner.Pass {
 		t.Fatalf("%d steps failed: %v", end.Failed, err)
 	}
 }

@@ -13,11 +13,7 @@ import (
 	"towtank/sim"
 )
 
-type nopObserver struct{}
 
-func (nopObserver) Step(runner.Step)           {}
-func (nopObserver) Invariant(runner.Invariant) {}
-func (nopObserver) End(runner.End)             {}
 
 // tshark reads a capture without errors. The frames are in order, and carry the names of nodes and Pods and of the
 // objects whose flows matched. Capturing does not change the run's log hash.
@@ -47,7 +43,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := runner.Run(f, runner.Options{Seed: 1}, nopObserver{})
+		plain, err := runner.Run(f, runner.Options{Seed: 1}, runner.Discard{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +54,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		}
 		c := capture.New(file)
 		end, err := runner.Run(f, runner.Options{Seed: 1, Hook: func(w *sim.World) { w.Capture(c.Frame) }},
-			nopObserver{})
+			runner.Discard{})
 		if err != nil || end.LogHash != plain.LogHash {
 			t.Errorf("%q: with a capture the run has hash %s, else %s (%v)", options, end.LogHash, plain.LogHash, err)
 		}

@@ -189,7 +189,7 @@ func gapsOf(s *runner.Step) (gaps []Gap) {
 	return gaps
 }
 
-// Stopped implements runner.Stopped. It receives a step that could not be run, and records it in the same way as any
+// Stopped implements runner.Observer. It receives a step that could not be run, and records it in the same way as any
 // other step.
 func (r *Recorder) Stopped(s runner.Step) { r.Step(s) }
 
