@@ -15,7 +15,7 @@ func (l *Loop) logMembers(ev any) {
 	if !ok {
 		return
 	}
-	was := l.env.View.Members().Alive
+	was := l.env.View.Alive()
 	if slices.Equal(was, members.Alive) {
 		return
 	}

@@ -65,8 +65,7 @@ type Seams struct {
 	Connections  datapath.KernelConnections
 	// Rejoin, if set, makes the membership try to join its missing peers now instead of at its next interval.
 	Rejoin func()
-	// Claim, if set, sends claims and releases to all members, including this one. Without it, the agent places
-	// addresses as it does among agents of earlier releases, and learns their holders from the statuses in the API.
+	// Claim sends claims and releases to all members, including this one.
 	Claim func([]boundary.Claim)
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
@@ -242,7 +241,6 @@ func (l *Loop) ShouldLeave() bool {
 func (l *Loop) Leaving() boundary.MembersEvent {
 	e := l.env.Membership
 	e.Alive = slices.DeleteFunc(slices.Clone(e.Alive), func(n string) bool { return n == l.env.Cfg.NodeName })
-	e.Joined = false // With Joined, the event would mean that this node lacks the gossip key.
 	return e
 }
 
@@ -279,6 +277,7 @@ func (l *Loop) Handle(ev any) {
 	l.auditMovedFlows(ev)
 	l.logMembers(ev)
 	l.reportIsolation(ev)
+	l.reportOlderPeers(ev)
 	l.apply(ev)
 	if o, ok := ev.(boundary.ObjectEvent); ok && o.Kind == boundary.KindService {
 		svc, _ := o.Object.(*corev1.Service)

@@ -1,13 +1,11 @@
 package sim
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/membership"
 	"towtank/sim/gossip"
 	"towtank/sim/ovs"
 )
@@ -22,8 +20,8 @@ func newMembers(w *World) *gossip.Members {
 		Starting: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Work, "gossip", label, f)
 		},
-		Random: w.chance.Order.IntN, Level: func(node string) string { return w.nodes[node].protocolLevel() },
-		Now: w.queue.Now, Witness: w.reachesWitness, HasWitnesses: w.hasWitnesses,
+		Random: w.chance.Order.IntN,
+		Now:    w.queue.Now, Witness: w.reachesWitness, HasWitnesses: w.hasWitnesses,
 		PingThroughSwitch: w.pingThroughSwitch,
 		Up:                func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
 		Runs:              func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
@@ -95,35 +93,8 @@ func (n *Node) hasFlows() bool {
 	return len(n.sw.Flows()) > 0
 }
 
-// olderAgent records which agent of a node has an older protocol level. start is that agent's Node.agentStarts.
-type olderAgent struct {
-	start int
-	level string
-}
-
-// RestartAtLevel restarts the agent of node n, or starts it, with an older protocol level: "2", "3" or "4". The agent
-// and its peers then follow the rules that the release with this level requires. The next restart ends that.
-func (w *World) RestartAtLevel(n *Node, level string) error {
-	if !slices.Contains(membership.OlderLevels, membership.Level(level)) {
-		return fmt.Errorf("protocol level %q: want one of %v", level, membership.OlderLevels)
-	}
-	n.olderAgent = olderAgent{start: n.agentStarts + 1, level: level}
-	return w.AgentOp(n, "restart")
-}
-
 // Members returns the last gossip event that the node's agent has received.
 func (n *Node) Members() boundary.MembersEvent { return n.Told().members }
-
-// SeesOlderLevel reports whether the node's agent knows of a member whose protocol level has no grades.
-func (n *Node) SeesOlderLevel() bool { return n.Told().members.WithoutGrades }
-
-// protocolLevel returns the protocol level of the node's latest agent, or "" for the level of this release.
-func (n *Node) protocolLevel() string {
-	if n.agentStarts != n.olderAgent.start {
-		return ""
-	}
-	return n.olderAgent.level
-}
 
 // unsettleGossip records that an agent or the network has changed. GossipSettled returns false until all agents have
 // had time to notice.

@@ -88,7 +88,6 @@ type Node struct {
 	awaitsAPI         bool            // the agent is starting, and waits for its configuration
 	unconfigured      bool            // it waits because the Node or the links are not usable yet
 	pausedBeforeStart bool            // it was paused while it waited
-	olderAgent        olderAgent      // see RestartAtLevel
 	antrea            bool            // see TakenOver
 	antreaPorts       map[string]bool // ports that Antrea's agent left
 	ptpLinks          map[string]bool // links that the plugin ptp made

@@ -303,42 +303,28 @@ type Members interface {
 // MembersEvent reports which nodes are alive, according to the gossip between the agents. Joined is set once the agent
 // has tried to join the peers from Members.SetPeers.
 //
-// Alive lists the live nodes, sorted. It omits the agent's own node in two cases, so that the node gives up its Egress
-// IPs from pools:
-//   - The node is leaving the gossip.
-//   - Agents with another gossip key consider the node dead. Alive then lists only the nodes of those agents.
+// Alive lists the live nodes, sorted. It omits the agent's own node if that is leaving the gossip, so that the node
+// gives up its addresses from pools.
 type MembersEvent struct {
 	Alive  []string `json:"Alive"`
 	Joined bool     `json:"Joined"`
 	// Missed is set if other nodes may have considered this node dead: it was cut off from all of them, and has just
 	// reached one again.
 	Missed bool `json:"Missed"`
-	// Agents before version 0.6 must all place addresses by the same rules, so these flags select older rules.
-	// EarlierRelease is set while some members place a shared address by its oldest Service alone. FirstRelease is set
-	// while some members gossip in clear text, as the first release does; that release also ignores cordons and Node
-	// conditions.
-	EarlierRelease bool `json:"EarlierRelease"`
-	FirstRelease   bool `json:"FirstRelease"`
-	// HashOnly is set while a member may be older than version 0.4. Such an agent places addresses without regard to
-	// readiness, present holders and zones, and does not hand connections over.
-	HashOnly bool `json:"HashOnly,omitempty"`
-	// Readiness has the members that are not Ready. It is empty if HashOnly is set.
+	// Readiness has the members that are not Ready.
 	Readiness map[string]Readiness `json:"Readiness,omitempty"`
 	// Claims has the winning claim for each address, sorted by address.
 	Claims []Claim `json:"Claims,omitempty"`
-	// WithoutClaims is set while a member may be older than version 0.5. Such an agent learns the holder of an address
-	// only from the status in the API, and ignores the taints of autoscalers.
-	WithoutClaims bool `json:"WithoutClaims,omitempty"`
 	// Isolated is set while this node has no network, and afterwards until it has received another member's claims.
 	Isolated bool `json:"Isolated,omitempty"`
 	// Unattended lists, sorted, the nodes that still reply to pings but no longer count as alive, because their agents
 	// have been down for too long.
 	Unattended []string `json:"Unattended,omitempty"`
-	// WithoutGrades is set while a member may be older than version 0.6. Such an agent computes the place of every
-	// address, and expects all other agents to compute the same.
-	WithoutGrades bool `json:"WithoutGrades,omitempty"`
+	// Older lists, sorted, the nodes in Silent whose agents are too old to agree with this agent on the holders of
+	// addresses. No address is taken from them.
+	Older []string `json:"Older,omitempty"`
 	// Silent lists, sorted, the nodes in Alive with which this agent cannot gossip. Their agents have just stopped
-	// responding, or have another gossip key.
+	// responding, have another gossip key, or are Older.
 	Silent []string `json:"Silent,omitempty"`
 	// Forwarding lists, sorted, the nodes in Silent or Unattended that should keep their addresses although their
 	// agents are down, because their switches are believed to forward. See the setting agentGrace.

@@ -15,7 +15,7 @@ type Claim struct {
 	// Released withdraws the claim with the same holder and term.
 	Released bool `json:"released,omitempty"`
 	// Grade is the holder's own grade for the address. Revision starts at 1, and increases when the grade changes
-	// within a term. Agents of version 0.5 leave out both fields, also when they pass a claim on.
+	// within a term.
 	Grade    Grade  `json:"grade,omitempty"`
 	Revision uint64 `json:"revision,omitempty"`
 }

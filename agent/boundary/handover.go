@@ -38,8 +38,8 @@ type Handover struct {
 	ID          uint32
 	IPs         []netip.Addr
 	Connections []EgressConnection
-	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in messages from agents
-	// older than version 0.5, which send and expect each Answer as a single message.
+	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in the Answer to a
+	// Forget.
 	Attempt uint32
 	// Part is the index of this message within its Answer, from 0, and Parts is the number of messages.
 	Part, Parts int

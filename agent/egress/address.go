@@ -14,8 +14,7 @@ import (
 //	   └────────────┴──────────────┴─────────────┘
 //
 // The address itself is added only after its iptables rules and flows are acknowledged. A node whose writes fail or
-// hang therefore never answers for the address, and the next candidate takes it. The phase preparing is skipped while
-// owners.followsSchedule is true.
+// hang therefore never answers for the address, and the next candidate takes it.
 type phase int
 
 const (

@@ -105,12 +105,12 @@ func (v *view) contactWith(node string) ownership.Contact {
 
 func (v *view) isShuttingDown(node string) bool {
 	traits := v.NodeTraits.Get(node)
-	return traits != nil && traits.ShuttingDown && !v.gossip().WithoutGrades
+	return traits != nil && traits.ShuttingDown
 }
 
 func (v *view) isOutOfService(node string) bool {
 	traits := v.NodeTraits.Get(node)
-	return traits != nil && traits.OutOfService && !v.gossip().WithoutGrades
+	return traits != nil && traits.OutOfService
 }
 
 func (v *view) hasLiveKubelet(node string) bool {

@@ -14,7 +14,7 @@ import (
 
 // A node claims a pool address once it forwards traffic for it. Claims reach all agents by gossip, and the one with the
 // highest term determines the holder, even without the API server. If there is no claim, the status is used instead:
-// all agents may have restarted, or some may run an earlier release.
+// all agents may have restarted.
 
 // deriveHolders keeps the tables claimHolder and observedHolder up to date. For each Egress IP, claimHolder has the
 // node that claims the address by gossip, provided that mayBeHolding is true of that node. The table observedHolder has
@@ -24,7 +24,7 @@ func (v *view) deriveHolders() {
 		claim := v.Claims.Get(ip)
 		holder := claim.Holder
 		isHeld := holder != "" && claim.Grade != boundary.GradeVacant && v.mayBeHolding(holder)
-		if !isHeld || v.gossip().WithoutClaims {
+		if !isHeld {
 			holder = ""
 		}
 		v.claimHolder.Put(ip, holder, holder != "")
@@ -44,10 +44,9 @@ func (v *view) deriveUnknownClaims() {
 }
 
 // mayBeHolding reports whether the named node may still be serving its addresses. That is so if it is a live gossip
-// member, or is assumed to forward although no gossip arrives from it. The second case does not count while any agent
-// may be older than version 0.6, because those agents do not know it.
+// member, or is assumed to forward although no gossip arrives from it.
 func (v *view) mayBeHolding(node string) bool {
-	return v.IsAlive(node) || (v.contactWith(node) == ownership.Silent && !v.gossip().WithoutGrades)
+	return v.IsAlive(node) || v.contactWith(node) == ownership.Silent
 }
 
 // reclaimAfter is how long a holder waits, after overriding another node's claim for an address, before it does so
@@ -129,17 +128,10 @@ func (o *owners) revise(claim boundary.Claim, grade boundary.Grade) {
 	o.send(claim)
 }
 
-// vacate withdraws this node's gossip claims for the group's addresses, normally by giving them GradeVacant. While
-// followsSchedule is true it releases the claims instead, because agents of version 0.5 do not know that grade.
+// vacate withdraws this node's gossip claims for the group's addresses, by giving them GradeVacant.
 func (d *decider) vacate() {
 	for _, ip := range d.group.ips {
-		claim := d.latestClaim(ip)
-		switch {
-		case claim.Holder != d.Cfg.NodeName:
-		case d.followsSchedule():
-			claim.Released = true
-			d.send(claim)
-		case claim.Grade != boundary.GradeVacant:
+		if claim := d.latestClaim(ip); claim.Holder == d.Cfg.NodeName && claim.Grade != boundary.GradeVacant {
 			d.revise(claim, boundary.GradeVacant)
 		}
 	}
@@ -176,15 +168,13 @@ func (o *owners) send(claim boundary.Claim) {
 	a := o.addresses[claim.IP]
 	a.sent = claim
 	o.unsent = append(o.unsent, claim)
-	if o.publish != nil {
-		o.start(&a.sentRecently, claim.IP, reclaimAfter, boundary.Background)
-	}
+	o.start(&a.sentRecently, claim.IP, reclaimAfter, boundary.Background)
 }
 
 // flush publishes the queued address claims by gossip, and empties the queue.
 func (o *owners) flush() {
-	if len(o.unsent) > 0 && o.publish != nil {
-		o.publish(o.unsent)
+	if len(o.unsent) > 0 {
+		o.env.Claim(o.unsent)
 	}
 	o.unsent = nil
 }

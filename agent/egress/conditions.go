@@ -12,7 +12,7 @@ import (
 )
 
 // Agents read each other's conditions. The data that they need is in the fields node and address, and is repeated in
-// the message: released agents parse the message, and the conditions of a Service have no such fields.
+// the message: the conditions of a Service have no such fields.
 
 // holderPrefix starts the message of a condition that names the node that holds an Egress IP. The node's name follows.
 // If the address has moved, the reason for the move comes after the name.

@@ -103,11 +103,6 @@ func (d *decider) weightOf(c boundary.Claim) int {
 
 // decide asks ownership.Decide whether this node should take, keep or drop the group's addresses, and acts accordingly.
 func (d *decider) decide() {
-	isOwnVacancy := d.claim.Holder == d.Cfg.NodeName && d.claim.Grade == boundary.GradeVacant
-	if isOwnVacancy && d.followsSchedule() {
-		d.vacate() // Agents of version 0.5 would take this node for the holder.
-		return
-	}
 	if d.claim.Holder != "" {
 		d.first.claimWait.stop()
 	}
@@ -201,7 +196,6 @@ func (d *decider) situation() ownership.Situation {
 		Isolated: d.gossip().Isolated,
 		Claimant: d.describe(d.claim.Holder),
 		Claimed:  d.claim.Grade,
-		Ungraded: d.claim.Revision == 0,
 		Status:   d.describe(d.statusNode),
 	}
 	if s.Holds && d.first.claimWait.hasRung {
@@ -210,11 +204,6 @@ func (d *decider) situation() ownership.Situation {
 	if d.statusNode != "" {
 		s.Overwritten = d.first.wasInStatus && d.statusNode != me
 		d.first.wasInStatus = d.statusNode == me
-	}
-	if d.followsSchedule() {
-		s.Ungraded = s.Ungraded || s.Claimant.Contact != ownership.Self
-		s.Yielding = d.first.departure != departure{}
-		return s
 	}
 	if s.Claimant.Grade != boundary.GradeBarred && s.Claimant.Contact == ownership.Heard {
 		d.first.eligibleTerm = d.claim.Term
@@ -246,20 +235,18 @@ func (d *decider) isPartlyClaimed() bool {
 // describe returns this node's assessment of the given node, which a claim or a status names as the group's holder.
 func (d *decider) describe(node string) ownership.Named {
 	n := ownership.Named{Node: node, Contact: d.contactWith(node)}
-	switch {
-	case n.Contact == ownership.Nobody, n.Contact == ownership.Self, n.Contact == ownership.Gone:
-	case d.followsSchedule():
-		n.Grade = d.scheduledGrade(d.group.ips[0], node)
-	default:
-		n.Grade = d.ranking.gradeOf(node)
-		// An address that this node does not know may belong to the group, if this node's watch is behind. The holder
-		// would then take the group back, and the two nodes would take turns for as long as the watch hangs.
-		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node) && !d.claimsUnknown.Has(node) &&
-			d.routers.areKnown(d.group.ips)
-		n.Path = d.announcedPath(d.group, node)
-		// An agent that runs removes its name from the status when it drops the address.
-		n.CannotDrop = d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
+	if n.Contact == ownership.Nobody || n.Contact == ownership.Self || n.Contact == ownership.Gone {
+		return n
 	}
+	n.Grade = d.ranking.gradeOf(node)
+	// An address that this node does not know may belong to the group, if this node's watch is behind. The holder would
+	// then take the group back, and the two nodes would take turns for as long as the watch hangs.
+	n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node) && !d.claimsUnknown.Has(node) &&
+		d.routers.areKnown(d.group.ips)
+	n.Path = d.announcedPath(d.group, node)
+	// An agent that runs removes its name from the status when it drops the address.
+	isUnattended := d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
+	n.CannotDrop = isUnattended || d.member(node).Older
 	return n
 }
 
@@ -267,9 +254,6 @@ func (d *decider) describe(node string) ownership.Named {
 // failures and of addresses added by hand. The node's own Node/NAME condition in the status may be late or missing.
 func (d *decider) ownGrade() boundary.Grade {
 	isRefused := d.updateBackoff(d.group, d.first)
-	if d.followsSchedule() {
-		return d.scheduledGrade(d.group.ips[0], d.Cfg.NodeName)
-	}
 	grade := d.ranking.baseGrade(d.Cfg.NodeName)
 	switch {
 	case slices.ContainsFunc(d.group.ips, d.isUnremovable) && d.couldServe():
@@ -328,8 +312,6 @@ func (d *decider) expectedNode(next phase, decision ownership.Decision) string {
 	switch {
 	case next >= configuring:
 		return me
-	case d.followsSchedule():
-		return d.scheduled.Get(d.group.ips[0])
 	case holder != "" && holder != me:
 		return holder
 	case next == preparing:

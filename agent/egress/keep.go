@@ -29,7 +29,7 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outco
 	isOverdue := d.first.departureTimer.hasRung
 	ips := d.group.ips
 	if isBarred {
-		mayBeTaken := successor != "" || (!d.followsSchedule() && d.ranking.hasOtherCandidate())
+		mayBeTaken := successor != "" || d.ranking.hasOtherCandidate()
 		if decision.Action != ownership.None && (isOverdue || !mayBeTaken) {
 			return outcome{}
 		}
@@ -68,12 +68,6 @@ func (d *decider) hasWaitedForRival() bool {
 // argument grade is this node's own grade, which the successor has to beat or tie with.
 func (d *decider) expectedSuccessor(grade boundary.Grade) string {
 	me := d.Cfg.NodeName
-	if d.followsSchedule() {
-		if node := d.scheduled.Get(d.group.ips[0]); node != me {
-			return node
-		}
-		return ""
-	}
 	best := d.ranking.best()
 	winsTie := best.bid == grade && grade < boundary.GradeUnsure && d.ranking.winsTie(best.node, me)
 	if best.node == me || (best.bid >= grade && !winsTie) {

@@ -85,7 +85,7 @@ func (o *owners) noteHolder(ip netip.Addr, claim boundary.Claim) {
 	a := o.addresses[ip]
 	isFirst := a.lastHolder == ""
 	a.lastHolder = cmp.Or(o.observedHolder.Peek(ip), claim.Holder, a.lastHolder)
-	if claim.Holder != "" && !o.gossip().WithoutClaims {
+	if claim.Holder != "" {
 		a.lastHolder = claim.Holder
 	}
 	if isFirst && o.roles.Peek(ip).phase == holding && a.lastHolder != o.Cfg.NodeName {

@@ -16,16 +16,12 @@ type owners struct {
 	env     *concern.Env
 	status  *statusUpdater
 	routers *routers
-	// publish sends claims by gossip. It is nil if the agent was started without a function for that.
-	publish func([]boundary.Claim)
 	unsent  []boundary.Claim
 
 	addresses map[netip.Addr]*address
 	// changed makes the rule of an address run again, after a change to its state that the rule has not made itself.
 	changed *reads.Watch[netip.Addr]
 	rules   *reads.Rules[netip.Addr]
-	// scheduled has the node for each address according to the algorithm of earlier releases; see legacy.go.
-	scheduled reads.Mutable[netip.Addr, string]
 	// membersEpoch counts the changes of the gossip membership.
 	membersEpoch int
 }
@@ -38,15 +34,12 @@ func newOwners(env *concern.Env, v *view) *owners {
 		view:      v,
 		env:       env,
 		routers:   newRouters(env, v),
-		publish:   s.Claim,
 		addresses: map[netip.Addr]*address{},
 		changed:   reads.NewWatch[netip.Addr](s.Graph),
-		scheduled: reads.NewTable[netip.Addr, string](s.Graph),
 	}
 	s.Egresses.Follow(o.noteRivalStatus)
 	v.Claims.Follow(o.noteRivalClaim)
 	v.Claims.Follow(o.noteReportedClaim)
-	o.deriveSchedule(s.Graph)
 	o.rules = reads.Each(v.users, netip.Addr.Compare, o.reconcile)
 	v.deriveGrants(s.Graph)
 	reads.Each(v.Claims, netip.Addr.Compare, o.reviewClaim)

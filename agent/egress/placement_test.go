@@ -21,7 +21,7 @@ type placement struct {
 
 // newPlacement returns a placement whose address the rendezvous hash gives to the node preferred.
 func newPlacement(t *testing.T, preferred string) *placement {
-	p := &placement{Node: rendertest.NewWithClaims(t, newConcerns), t: t, ip: netip.MustParseAddr("172.18.0.60")}
+	p := &placement{Node: rendertest.New(t, newConcerns), t: t, ip: netip.MustParseAddr("172.18.0.60")}
 	p.Cfg.MaxEgressIPsPerNode = 1
 	for (state.Weight(p.ip.String(), "n1") > state.Weight(p.ip.String(), "n2")) != (preferred == "n1") {
 		p.ip = p.ip.Next()
@@ -116,10 +116,6 @@ func TestPlacement(t *testing.T) {
 			p.Converge(p.t)
 			p.selectNodes("{matchLabels: {gateway: none}}")
 		}, false, claim("n1", 1, 2, boundary.GradeVacant)},
-		{"among earlier releases, such a holder releases its claim", "n1", func(p *placement) {
-			p.gossip(func(e *boundary.MembersEvent) { e.WithoutGrades = true })
-			p.selectNodes("{matchLabels: {gateway: none}}")
-		}, false, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newPlacement(t, c.preferred)
@@ -165,5 +161,28 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [p, q], egressIPs: [%s, %s
 	}
 	if !slices.Equal(p.Membership.Claims, want) {
 		t.Errorf("want the claims %+v, got %+v", want, p.Membership.Claims)
+	}
+}
+
+// An older agent sends no claims, so only the status shows that it holds the address.
+func TestNoAddressIsTakenFromAnOlderAgent(t *testing.T) {
+	for _, isOlder := range []bool{true, false} {
+		p := newPlacement(t, "n1")
+		p.Apply(t, fmt.Sprintf(`kind: Egress
+metadata: {name: placed}
+spec: {appliedTo: {podSelector: {}}, externalIPPool: p, egressIP: %s}
+status: {egressNode: n2, egressIP: %[1]s}`, p.ip))
+		p.Apply(t, "kind: Node\nmetadata: {name: n2}\nspec: {unschedulable: true}\n"+
+			"status: {addresses: [{type: InternalIP, address: 172.18.0.12}]}")
+		members := boundary.MembersEvent{Joined: true, Alive: []string{"n1", "n2"}, Silent: []string{"n2"}}
+		if isOlder {
+			members.Older = members.Silent
+		}
+		p.Handle(members)
+		p.Converge(t)
+		p.RunTimers()
+		if text := p.Converge(t); p.hasAddress(text) == isOlder {
+			t.Errorf("beside an agent that is older: %t, the node has:\n%s", isOlder, text)
+		}
 	}
 }

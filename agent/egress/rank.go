@@ -18,13 +18,10 @@ import (
 // it should be preferred or avoided for the Egress's address.
 const nodeCondition = v1beta1.NodeCondition
 
-// The ranks of a node for an address, best first. Only the algorithm of earlier releases (see ranked) uses rankCordoned
-// and rankRecovering.
+// The ranks of a node for an address, best first.
 const (
 	rankPresent = iota // the address was added to the node by hand
 	rankNeutral
-	rankCordoned   // the node is about to be drained: `kubectl drain` first marks it as unschedulable
-	rankRecovering // its agent or its switch is restarting, and it does not hold the address
 	rankRefused    // the node tried to hold the address and could not
 )
 

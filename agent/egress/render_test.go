@@ -17,22 +17,15 @@ func newConcerns(env *concern.Env) []*concern.Concern {
 	return []*concern.Concern{egress.New(env).Concern}
 }
 
-// inBothPlacements runs test on a node that places addresses normally, and on a node that follows earlier releases.
-func inBothPlacements(t *testing.T, test func(t *testing.T, n *rendertest.Node)) {
-	t.Run("normal", func(t *testing.T) { test(t, rendertest.NewWithClaims(t, newConcerns)) })
-	t.Run("legacy", func(t *testing.T) { test(t, rendertest.New(t, newConcerns)) })
-}
-
 // TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
-	inBothPlacements(t, func(t *testing.T, n *rendertest.Node) { rendertest.Check(t, "node.txt", n.Text()) })
+	rendertest.Check(t, "node.txt", rendertest.New(t, newConcerns).Text())
 }
 
 // An Egress moves to another pool that has the same address and the same node, but another VLAN. Nothing prevents pools
 // from overlapping (see docs/plugin/egress.md).
-func TestOtherPoolOfTheSameAddress(t *testing.T) { inBothPlacements(t, testOtherPoolOfTheSameAddress) }
-
-func testOtherPoolOfTheSameAddress(t *testing.T, n *rendertest.Node) {
+func TestOtherPoolOfTheSameAddress(t *testing.T) {
+	n := rendertest.New(t, newConcerns)
 	n.Cfg.MaxEgressIPsPerNode = 1
 	n.Handle(boundary.MembersEvent{Alive: []string{"n1"}})
 	for _, vlan := range []int{20, 21} {
@@ -56,7 +49,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: p%[1]d, egressIP: 192.168.2
 // The kernel hands whole TCP packets to a meter, of up to 64 KB: four of them have to fit into the burst.
 func TestBurstFitsTheKernelsPackets(t *testing.T) {
 	for kind, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=2100"} {
-		n := rendertest.NewWithClaims(t, newConcerns)
+		n := rendertest.New(t, newConcerns)
 		n.SetFeatures(datapath.Features{Datapath: kind})
 		n.Apply(t, `kind: Egress
 metadata: {name: slow}
@@ -69,10 +62,7 @@ spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.50, bandwidth: {rate: 1M
 
 // The old holder drops the address as soon as the status names the new holder, whose claim may not have arrived yet.
 func TestStatusArrivesBeforeTheClaim(t *testing.T) {
-	inBothPlacements(t, testStatusArrivesBeforeTheClaim)
-}
-
-func testStatusArrivesBeforeTheClaim(t *testing.T, n *rendertest.Node) {
+	n := rendertest.New(t, newConcerns)
 	n.Cfg.MaxEgressIPsPerNode = 1
 	n.Apply(t, `kind: Node
 metadata: {name: n3, labels: {gateway: "yes"}}

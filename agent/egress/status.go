@@ -152,11 +152,9 @@ func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egres
 
 // lagsBehind reports whether another live node has just taken over an Egress IP, and this node's watch does not show
 // that yet. This node is then about to give way, and must not name itself in the status again. The argument newest is
-// the node in the newest known status, and watched is the node in the status from the watch. While any agent may be
-// older than version 0.6, the result is false unless isSticky is true.
+// the node in the newest known status, and watched is the node in the status from the watch.
 func (w *statusUpdater) lagsBehind(newest, watched string) bool {
-	holderMatters := w.isSticky() || !w.gossip().WithoutGrades
-	return holderMatters && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
+	return newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 
 // mayStillForward reports whether the given node may still get the traffic of an Egress although the node's agent is

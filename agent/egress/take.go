@@ -38,8 +38,6 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 	holder := decision.Holder
 	if decision.Action == ownership.Take {
 		d.awaitOpening(opening{true, holder.Node == "", d.claim.Holder, d.claim.Term})
-	}
-	if !d.followsSchedule() && decision.Action == ownership.Take {
 		fits, isAnswered := d.askForRoom()
 		d.ranking.hasOwnRoom = fits || !isAnswered
 		if !isAnswered {
@@ -57,7 +55,7 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 			d.claimAnew(ip, s.HolderGrade())
 		}
 		return holding
-	case d.phase == configuring, d.followsSchedule(), !slices.ContainsFunc(ips, d.needsPreparing):
+	case d.phase == configuring, !slices.ContainsFunc(ips, d.needsPreparing):
 		return configuring
 	}
 	return preparing

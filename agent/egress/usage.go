@@ -86,14 +86,13 @@ func (v *view) updateAddressesOf(name string) {
 // awaitsHolder reports whether the Pods of an Egress keep using a pool address while no node can take it. Their packets
 // then reach a node that still has the address, or are dropped. The result is true in two cases:
 //   - strictEgress is on, and the Egress does not represent a Service;
-//   - a node of the pool counts as alive but cannot forward, or this node is in the pool and lacks the gossip key.
+//   - a node of the pool counts as alive but cannot forward.
 func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	if v.Cfg.StrictEgress && !serviceip.IsService(eg) {
 		return true
 	}
 	isHindered := func(node string) bool { return v.cannotForward(node) || v.contactWith(node) == ownership.Gone }
 	return slices.ContainsFunc(v.partsOf(eg), func(part *v1beta1.Egress) bool {
-		lacksKey := v.gossip().Keyless && v.isSelected(part, v.Cfg.NodeName)
-		return lacksKey || slices.ContainsFunc(v.membersOf(part), isHindered)
+		return slices.ContainsFunc(v.membersOf(part), isHindered)
 	})
 }

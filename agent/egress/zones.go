@@ -12,11 +12,10 @@ import (
 )
 
 // isSplit reports whether the addresses of an Egress go to separate nodes, instead of all to one. This is the case if
-// the Egress's pools select no node in common, for example with one pool for each zone. The result is false while any
-// agent may be older than version 0.4.
+// the Egress's pools select no node in common, for example with one pool for each zone.
 func (v *view) isSplit(e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
-	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !v.gossip().HashOnly &&
+	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) &&
 		len(poolIPs(v.View, e)) > 1 && len(v.selectedNodes(e)) == 0
 }
 

@@ -41,7 +41,7 @@ type testAgent struct {
 
 const testTimeout = 15 * time.Second
 
-var ready = MetadataOf(CurrentLevel, boundary.Ready)
+var ready = MetadataOf(boundary.Ready)
 
 func addressOf(name string) netip.Addr { return netip.MustParseAddr("10.0.0." + name[1:]) }
 

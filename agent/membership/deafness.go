@@ -28,7 +28,7 @@ func (g *Gossip) CheckDeafness(now time.Time, hasReceived bool) {
 	if hasReceived {
 		g.deafness.quietChecks = 0
 	}
-	isDeaf := g.deafness.quietChecks >= deafAfter && g.counts.members > 1
+	isDeaf := g.deafness.quietChecks >= deafAfter && g.numMembers > 1
 	if isDeaf == g.deafness.isDeaf || g.isStopped {
 		return
 	}

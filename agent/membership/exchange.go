@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"time"
 
 	"towtank/agent/boundary"
@@ -31,8 +30,8 @@ func (g *Gossip) LocalState(now time.Time) State {
 	state := State{Claims: g.claims.All()}
 	for _, name := range g.detector.Suspected() {
 		node := SilentNode{Name: name}
-		if p := g.peers[name]; p.hasReadiness {
-			node.Metadata = MetadataOf(cmp.Or(p.level, CurrentLevel), p.readiness)
+		if p := g.peers[name]; p.hasReadiness && !p.isOlder {
+			node.Metadata = MetadataOf(p.readiness)
 		}
 		state.Silent = append(state.Silent, node)
 	}

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"net/netip"
 	"time"
 
@@ -20,9 +19,6 @@ type Config struct {
 	Rejoin time.Duration
 	// Readiness is this node's readiness until SetReadiness is called.
 	Readiness boundary.Readiness
-	// Level is the protocol level that this agent advertises. The default is CurrentLevel. With an older level, this
-	// agent and all its members follow the rules of that level's release, which lets the simulator test an upgrade.
-	Level Level
 	// Random returns a number from 0 to n-1. It is the only source of randomness.
 	Random func(n int) int
 }
@@ -50,9 +46,9 @@ type Gossip struct {
 	// nodesByAddr is the reverse of nodes. A Node and its replacement may share an address.
 	nodesByAddr map[netip.Addr][]string
 	// peers has the gossip state of other nodes, by name. A node about which nothing is known has no entry. Only
-	// setPeer may write peers and counts, so that the two stay consistent.
-	peers  map[string]peer
-	counts peerCounts
+	// setPeer may write peers and numMembers, so that the two stay consistent.
+	peers      map[string]peer
+	numMembers int
 
 	own      ownMetadata
 	rejoin   rejoinState
@@ -73,7 +69,6 @@ type Gossip struct {
 // NewGossip returns the state of an agent that has just started. The agent contacts no other agent until SetPeers is
 // called. Like memberlist, the caller must report this node itself to MemberAlive.
 func NewGossip(now time.Time, cfg Config) *Gossip {
-	cfg.Level = cmp.Or(cfg.Level, CurrentLevel)
 	g := &Gossip{
 		cfg:     cfg,
 		now:     now,
@@ -123,17 +118,17 @@ func (g *Gossip) detectorSeams() Seams {
 			}
 		},
 		Warn:    g.warnAll,
-		Sharing: func() int { return g.counts.sharingPings },
+		Sharing: func() int { return g.numMembers },
 		Random:  g.cfg.Random,
 		Changed: g.markChanged,
 		Dead:    g.recordDeath,
 	}
 }
 
-// warnAll warns the members that take turns to ping that the named node has stopped replying. Each gets its own
-// message, because gossip is slower, and agents of earlier releases would not pass the warning on.
+// warnAll warns the members that the named node has stopped replying. Each gets its own message, because gossip is
+// slower.
 func (g *Gossip) warnAll(silentNode string) {
-	for _, to := range g.otherNodesWhere(func(p peer) bool { return p.sharesPings }) {
+	for _, to := range g.otherNodesWhere(func(p peer) bool { return p.isMember }) {
 		g.output.Warnings = append(g.output.Warnings, Warning{To: to, SilentNode: silentNode})
 	}
 }

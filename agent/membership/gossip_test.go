@@ -15,9 +15,10 @@ func TestWhoIsAlive(t *testing.T) {
 	type event = boundary.MembersEvent
 	names := strings.Fields
 	all := names("n1 n2 n3")
+	recovering := map[string]boundary.Readiness{"n2": boundary.Recovering}
 	// becomeIncompatible lets n2 answer only Identify requests, until the first of them is done.
-	becomeIncompatible := func(a *testAgent, kind PeerKind, metadata Metadata) {
-		a.identities["n2"] = Result{Kind: kind, Metadata: metadata}
+	becomeIncompatible := func(a *testAgent, metadata Metadata) {
+		a.identities["n2"] = Result{OK: true, Metadata: metadata}
 		a.lose("n2")
 		a.wait(checkDelay)
 	}
@@ -66,35 +67,29 @@ func TestWhoIsAlive(t *testing.T) {
 			checkDeafness(a, false, false, true)
 		}, event{Alive: all}},
 		{"an agent has another key", func(a *testAgent) {
-			becomeIncompatible(a, GreetingPeer, ready)
+			becomeIncompatible(a, ready)
 			a.wait(time.Minute)
 		}, event{Alive: all, Silent: names("n2")}},
 		{"an agent with another key dies", func(a *testAgent) {
-			becomeIncompatible(a, GreetingPeer, ready)
+			becomeIncompatible(a, ready)
 			delete(a.identities, "n2")
 			a.isOff["n2"] = true
 			a.wait(minGreetInterval)
 		}, event{Alive: names("n1 n3")}},
-		{"an earlier release has another key", func(a *testAgent) {
-			becomeIncompatible(a, LegacyKeyPeer, "")
-		}, event{Alive: names("n2")}},
-		{"an agent gossips in clear text", func(a *testAgent) {
-			becomeIncompatible(a, CleartextPeer, "")
-		}, event{Alive: all, FirstRelease: true, EarlierRelease: true}},
 		{"a greeting lacks metadata for a moment", func(a *testAgent) {
-			becomeIncompatible(a, GreetingPeer, "")
-			a.wait(incompatibleGrace - time.Millisecond)
+			becomeIncompatible(a, "")
+			a.wait(olderAfter - time.Millisecond)
 		}, event{Alive: all, Silent: names("n2")}},
 		{"a greeting lacks metadata for long", func(a *testAgent) {
-			becomeIncompatible(a, GreetingPeer, "")
-			a.wait(incompatibleGrace)
-		}, event{Alive: all, Silent: names("n2"), HashOnly: true, WithoutClaims: true, WithoutGrades: true}},
+			becomeIncompatible(a, "")
+			a.wait(olderAfter)
+		}, event{Alive: all, Silent: names("n2"), Older: names("n2"), Readiness: recovering}},
 		{"a greeting lacks metadata for two separate moments", func(a *testAgent) {
-			becomeIncompatible(a, GreetingPeer, "")
+			becomeIncompatible(a, "")
 			a.join("n2", ready)
 			a.wait(time.Second)
-			becomeIncompatible(a, GreetingPeer, "")
-			a.wait(incompatibleGrace - time.Millisecond)
+			becomeIncompatible(a, "")
+			a.wait(olderAfter - time.Millisecond)
 		}, event{Alive: all, Silent: names("n2")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -106,14 +101,16 @@ func TestWhoIsAlive(t *testing.T) {
 	}
 }
 
-// The agent that finds a silent node dead warns the members that take turns to ping.
+// The agent that finds a silent node dead warns the other members.
 func TestDeathIsAnnounced(t *testing.T) {
 	a := joinedAgent(t, 4)
-	a.join("n3", Metadata(LevelPingsAlone))
 	a.lose("n2")
 	a.isOff["n2"] = true
 	a.wait(fastTick)
-	want := []Warning{{To: Target{"n4", addressOf("n4")}, SilentNode: "n2"}}
+	want := []Warning{
+		{To: Target{"n3", addressOf("n3")}, SilentNode: "n2"},
+		{To: Target{"n4", addressOf("n4")}, SilentNode: "n2"},
+	}
 	expect(t, "warnings", collect(a, func(o Output) []Warning { return o.Warnings }), want)
 }
 
@@ -126,7 +123,7 @@ func TestRemovedNodeIsForgotten(t *testing.T) {
 		a.wait(time.Second)
 	}
 	changeKey := func(a *testAgent) {
-		a.identities["n2"] = Result{Kind: GreetingPeer, Metadata: ready}
+		a.identities["n2"] = Result{OK: true, Metadata: ready}
 		a.lose("n2")
 		a.wait(time.Second)
 	}
@@ -152,7 +149,7 @@ func TestRemovedNodeIsForgotten(t *testing.T) {
 				}
 			}
 			expect(t, "claims", a.lastEvent().Claims, nil)
-			expect(t, "counts", a.counts == peerCounts{members: 2, sharingPings: 2}, true)
+			expect(t, "members", a.NumMembers(), 2)
 		})
 	}
 }
@@ -180,7 +177,7 @@ func TestOutputsAreDeterministic(t *testing.T) {
 			a.joinable[name] = ready
 		}
 		for _, name := range names[30:35] {
-			a.identities[name] = Result{Kind: GreetingPeer, Metadata: ready}
+			a.identities[name] = Result{OK: true, Metadata: ready}
 		}
 		a.setNodes(names...)
 		a.wait(5 * time.Second)

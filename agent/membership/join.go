@@ -81,7 +81,7 @@ func (g *Gossip) hasInformant() bool {
 	if g.hasJoined || !g.hasExchanged {
 		return false
 	}
-	ready := g.peersWhere(func(p peer) bool { return p.isMember && p.hasReadiness && p.readiness == boundary.Ready })
+	ready := g.peersWhere(func(p peer) bool { return p.isMember && p.assumedReadiness() == boundary.Ready })
 	return slices.ContainsFunc(ready, func(name string) bool { return name != g.cfg.Node })
 }
 
@@ -96,7 +96,7 @@ func (g *Gossip) finishInitialJoin() {
 		g.mustRepeatEvent = true
 		g.markChanged()
 	}
-	ready := g.peersWhere(func(p peer) bool { return p.isMember && p.readiness == boundary.Ready })
+	ready := g.peersWhere(func(p peer) bool { return p.isMember && p.assumedReadiness() == boundary.Ready })
 	hasReadyMember := slices.ContainsFunc(ready, func(name string) bool { return name != g.cfg.Node })
 	if g.hasJoined || (hasReadyMember && len(g.incompatiblePeers()) == 0) {
 		done()
@@ -104,9 +104,6 @@ func (g *Gossip) finishInitialJoin() {
 	}
 	alreadySilent := g.detector.Suspected()
 	g.detector.Await(done)
-	if g.hasOlderIncompatible() {
-		return // The awaited agents may be older too, so their readiness stays unknown.
-	}
 	for _, name := range g.detector.Suspected() {
 		if _, found := slices.BinarySearch(alreadySilent, name); !found {
 			g.updatePeer(name, func(p *peer) { p.setReadiness(boundary.Recovering) })

@@ -26,14 +26,11 @@ func TestInitialJoin(t *testing.T) {
 		{"a ready agent does not know the third", func(a *testAgent) {
 			a.joinable["n2"] = ready
 		}, 0, event{Alive: names("n1 n2")}},
-		{"an agent of an early release does not know the third", func(a *testAgent) {
-			a.joinable["n2"] = Metadata(LevelHashOnly)
-		}, initialJoinTimeout, event{Alive: names("n1 n2"), HashOnly: true, WithoutClaims: true, WithoutGrades: true}},
 		{"no agent runs", func(*testAgent) {
 		}, initialJoinTimeout, event{Alive: all, Silent: names("n2 n3"), Readiness: recovering}},
 		{"an agent has another key", func(a *testAgent) {
 			a.joinable["n2"] = ready
-			a.identities["n3"] = Result{Kind: GreetingPeer, Metadata: ready}
+			a.identities["n3"] = Result{OK: true, Metadata: ready}
 		}, 0, event{Alive: all, Silent: names("n3")}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -115,7 +112,7 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 	informant := joinedAgent(t, 4)
 	informant.lose("n4")
 	informant.wait(testTimeout + time.Second)
-	informant.MemberGone(informant.clock, "n3", MetadataOf(LevelGradeless, boundary.Unable))
+	informant.MemberGone(informant.clock, "n3", MetadataOf(boundary.Unable))
 	state := informant.LocalState(informant.clock)
 
 	for _, hasJoined := range []bool{false, true} {
@@ -130,7 +127,6 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 			Silent:        []string{"n3"},
 			Unattended:    []string{"n4"},
 			Readiness:     map[string]boundary.Readiness{"n3": boundary.Unable},
-			WithoutGrades: true,
 		}
 		if hasJoined {
 			a.wait(initialJoinTimeout)

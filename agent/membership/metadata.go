@@ -1,84 +1,60 @@
 package membership
 
 import (
+	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
 	"towtank/agent/boundary"
 )
 
-// Level is the protocol level of a release. It increases when agents begin to rely on a new behaviour of their peers.
-type Level string
+// level is the protocol level of this agent. It increases when agents begin to rely on a new behaviour of their peers.
+// Releases since 0.6 have this level.
+const level = 5
 
-// The protocol levels. The earliest releases advertise none.
-const (
-	// LevelPingsAlone is the level of agents that do not take turns to ping a silent node, as agents of all later
-	// levels do. They place shared addresses as later levels do.
-	LevelPingsAlone Level = "1"
-	// LevelHashOnly is the level of release 0.3. Its agents choose the node for an address by a hash, without regard to
-	// the nodes' readiness or to the present holder.
-	LevelHashOnly Level = "2"
-	// LevelClaimless is the level of release 0.4. Its agents also advertise their readiness, but send no claims.
-	LevelClaimless Level = "3"
-	// LevelGradeless is the level of release 0.5. Its agents also send claims for the addresses that they hold, but the
-	// claims have no boundary.Grade.
-	LevelGradeless Level = "4"
-	// CurrentLevel is the level of this release. Each claim has a boundary.Grade, which says how suitable its holder
-	// is.
-	CurrentLevel Level = "5"
-)
-
-// OlderLevels lists the levels before CurrentLevel that Config.Level supports.
-var OlderLevels = []Level{LevelHashOnly, LevelClaimless, LevelGradeless}
-
-// HasClaims reports whether agents of this level send and read claims. The empty level stands for CurrentLevel.
-func (l Level) HasClaims() bool { return l == "" || l > LevelClaimless }
-
-// Metadata is the text that an agent advertises about itself in the memberlist. It is "LEVEL:READINESS" from
-// LevelClaimless, only the level before that, and empty in the earliest releases.
+// Metadata is the text that an agent advertises about itself in the memberlist, in the form "LEVEL:READINESS".
 type Metadata string
 
 // Leaving is the metadata of a node that leaves, because memberlist does not expose whether a member has left on
 // purpose or has failed.
 const Leaving Metadata = "leaving"
 
-// MetadataOf returns the metadata of an agent of the given level, which must be LevelClaimless or later.
-func MetadataOf(level Level, r boundary.Readiness) Metadata {
-	return Metadata(string(level) + ":" + string(r))
-}
-
-func (m Metadata) hasReadiness() bool { return strings.Contains(string(m), ":") }
-
-func (m Metadata) sharesPings() bool {
-	return m != "" && m != Metadata(LevelPingsAlone) && m != Leaving
-}
+// MetadataOf returns the metadata of an agent with the given readiness.
+func MetadataOf(r boundary.Readiness) Metadata { return Metadata(fmt.Sprintf("%d:%s", level, r)) }
 
 // recordMetadata stores the metadata that memberlist has reported for the named node.
 func (g *Gossip) recordMetadata(name string, metadata Metadata) {
 	if name == g.cfg.Node {
 		g.own.advertised = metadata
 	}
-	g.updatePeer(name, func(p *peer) {
-		p.isLevelless = metadata == ""
-		p.readMetadata(metadata)
-	})
+	g.updatePeer(name, func(p *peer) { p.readMetadata(metadata) })
 	g.markChanged()
 }
 
-// readMetadata stores the level and the readiness from the metadata. If it has no readiness, the stored readiness is
-// deleted, unless the node is leaving.
+// readMetadata stores the readiness from the metadata, or else marks the peer as older.
 func (p *peer) readMetadata(metadata Metadata) {
-	if level, readiness, found := strings.Cut(string(metadata), ":"); found {
-		p.level = Level(level)
+	if metadata == Leaving {
+		return
+	}
+	text, readiness, _ := strings.Cut(string(metadata), ":")
+	peerLevel, _ := strconv.Atoi(text) // The earliest releases advertise no level.
+	p.isOlder = peerLevel < level
+	if !p.isOlder {
 		p.setReadiness(boundary.Readiness(readiness))
-	} else if metadata != Leaving {
-		p.forgetReadiness()
 	}
 }
 
 func (p *peer) setReadiness(r boundary.Readiness) { p.readiness, p.hasReadiness = r, true }
 
-func (p *peer) forgetReadiness() { p.readiness, p.hasReadiness = boundary.Ready, false }
+// assumedReadiness returns the peer's readiness. A peer that has advertised none counts as boundary.Recovering, so that
+// it keeps the addresses that it has, and gets no other while a ready node can take it.
+func (p peer) assumedReadiness() boundary.Readiness {
+	if !p.hasReadiness || p.isOlder {
+		return boundary.Recovering
+	}
+	return p.readiness
+}
 
 // ownMetadata is what this node wants to advertise, and how far that has got.
 type ownMetadata struct {
@@ -102,13 +78,10 @@ const (
 
 // Metadata returns the metadata that this node should advertise.
 func (g *Gossip) Metadata() Metadata {
-	switch {
-	case g.own.isLeaving:
+	if g.own.isLeaving {
 		return Leaving
-	case g.cfg.Level < LevelClaimless:
-		return Metadata(g.cfg.Level)
 	}
-	return MetadataOf(g.cfg.Level, g.own.readiness)
+	return MetadataOf(g.own.readiness)
 }
 
 // SetReadiness advertises whether this node can hold addresses from pools.

@@ -21,7 +21,7 @@ func countOutputs(a *testAgent, flag func(Output) bool) (count int) {
 func TestDiscardedMetadataIsRepeated(t *testing.T) {
 	becomeUnable := func(a *testAgent) { a.SetReadiness(a.clock, boundary.Unable) }
 	leave := func(a *testAgent) { a.Leave(a.clock) }
-	unable := MetadataOf(CurrentLevel, boundary.Unable)
+	unable := MetadataOf(boundary.Unable)
 	for _, c := range []struct {
 		name      string
 		change    func(a *testAgent)
@@ -52,32 +52,27 @@ func TestDiscardedMetadataIsRepeated(t *testing.T) {
 	}
 }
 
-// The metadata of n2 selects the rules that all agents use. n3 runs this release, and is not ready.
-func TestLevelSelectsTheRules(t *testing.T) {
+func TestOlderMembersAreReported(t *testing.T) {
 	type event = boundary.MembersEvent
-	notReady := map[string]boundary.Readiness{"n3": boundary.Unable}
+	n2 := []string{"n2"}
+	older := event{Older: n2, Silent: n2, Readiness: map[string]boundary.Readiness{"n2": boundary.Recovering}}
 	for metadata, want := range map[Metadata]event{
-		"6:":  {Readiness: notReady},
-		"5:":  {Readiness: notReady},
-		"4:":  {Readiness: notReady, WithoutGrades: true},
-		"3:":  {Readiness: notReady, WithoutGrades: true, WithoutClaims: true},
-		"2":   {WithoutGrades: true, WithoutClaims: true, HashOnly: true},
-		"1":   {WithoutGrades: true, WithoutClaims: true, HashOnly: true},
-		"":    {WithoutGrades: true, WithoutClaims: true, HashOnly: true, EarlierRelease: true},
-		"5:x": {Readiness: map[string]boundary.Readiness{"n2": "x", "n3": boundary.Unable}},
+		"10:": {},
+		"5:":  {},
+		"5:x": {Readiness: map[string]boundary.Readiness{"n2": "x"}},
+		"4:":  older,
+		"2":   older,
+		"":    older,
 	} {
 		t.Run(string(metadata), func(t *testing.T) {
 			a := joinedAgent(t, 3)
-			a.join("n3", MetadataOf(CurrentLevel, boundary.Unable))
 			a.join("n2", metadata)
 			want.Alive = firstNames(3)
 			want.Joined = true
 			expect(t, "event", a.lastEvent(), want)
-			expect(t, "HasLevellessMember", a.HasLevellessMember(), metadata == "")
 
 			a.join("n2", ready)
-			expect(t, "event after the upgrade", a.lastEvent(), event{Alive: want.Alive, Joined: true, Readiness: notReady})
-			expect(t, "HasLevellessMember after the upgrade", a.HasLevellessMember(), false)
+			expect(t, "event after the upgrade", a.lastEvent(), event{Alive: want.Alive, Joined: true})
 		})
 	}
 }

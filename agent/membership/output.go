@@ -23,7 +23,7 @@ type Output struct {
 	AdvertiseFailed bool
 	// Identified lists the peers that have become incompatible, or that answer again. MustReport lists the peers whose
 	// incompatibility needs the attention of an administrator, once for each kind.
-	Identified, MustReport []IncompatiblePeer
+	Identified, MustReport []string
 }
 
 // Target is a node, and the address at which to contact it.
@@ -69,7 +69,7 @@ const (
 	Join
 	// Reconnect is a Join of an agent that is known not to respond. It is repeated often, and usually fails.
 	Reconnect
-	// Identify tests whether the target's agent runs but cannot gossip with this agent. It sets Result.Kind and
+	// Identify tests whether the target's agent runs but cannot gossip with this agent. It sets Result.OK and
 	// Result.Metadata.
 	Identify
 )
@@ -79,9 +79,6 @@ type Result struct {
 	OK       bool
 	Switch   SwitchResult
 	Upstream UpstreamResult
-	// Kind says why the target's agent cannot gossip with this agent. It is NotIncompatible if that agent is down, or
-	// can be a member.
-	Kind PeerKind
 	// Metadata is empty unless the agent has included it in its greeting.
 	Metadata Metadata
 }

@@ -21,13 +21,9 @@ type peer struct {
 	// lastAddr is where the node's agent last answered.
 	lastAddr netip.Addr
 
-	// sharesPings is set for a member that takes turns to ping; see Detector.IsMyTurn.
-	sharesPings bool
-	// isLevelless is set if the node's release is too old to advertise a protocol level.
-	isLevelless bool
-	// level is the last protocol level that the node has advertised together with a readiness.
-	level Level
-	// readiness is Ready unless hasReadiness is set. Agents before LevelClaimless advertise none.
+	// isOlder is set if the node's agent has a protocol level before this agent's.
+	isOlder bool
+	// readiness is the last one that the node has advertised, if hasReadiness is set.
 	readiness    boundary.Readiness
 	hasReadiness bool
 
@@ -37,27 +33,14 @@ type peer struct {
 	isCheckScheduled bool
 }
 
-// peerCounts has the number of peers with certain properties, so that no message has to visit all peers.
-type peerCounts struct {
-	members, levellessMembers, sharingPings int
-}
-
-func (c *peerCounts) add(p peer, n int) {
-	if p.isMember {
-		c.members += n
-	}
-	if p.isMember && p.isLevelless {
-		c.levellessMembers += n
-	}
-	if p.sharesPings {
-		c.sharingPings += n
-	}
-}
-
 // setPeer replaces the record of the named node. It deletes an empty record.
 func (g *Gossip) setPeer(name string, p peer) {
-	g.counts.add(g.peers[name], -1)
-	g.counts.add(p, 1)
+	if g.peers[name].isMember {
+		g.numMembers--
+	}
+	if p.isMember {
+		g.numMembers++
+	}
 	if p == (peer{}) {
 		delete(g.peers, name)
 	} else {
@@ -117,7 +100,6 @@ func (g *Gossip) MemberAlive(now time.Time, name string, addr netip.Addr, metada
 		p.hasLeft = false
 		p.incompatible = nil
 		p.lastAddr = addr
-		p.sharesPings = metadata.sharesPings()
 	})
 	g.detector.Heard(name)
 	g.releaseHeldClaims(name)
@@ -131,7 +113,6 @@ func (g *Gossip) MemberGone(now time.Time, name string, metadata Metadata) {
 	g.updatePeer(name, func(p *peer) {
 		p.isMember = false
 		p.hasLeft = metadata == Leaving
-		p.sharesPings = false
 	})
 	if metadata != Leaving {
 		g.detector.Lost(name)
@@ -159,7 +140,7 @@ func (g *Gossip) forget(name string) {
 		p.held.timeout.stop()
 	}
 	// These fields remain, because memberlist or a running check has yet to clear them.
-	g.setPeer(name, peer{isMember: p.isMember, sharesPings: p.sharesPings, isCheckScheduled: p.isCheckScheduled})
+	g.setPeer(name, peer{isMember: p.isMember, isCheckScheduled: p.isCheckScheduled})
 	g.claims.Forget(name)
 }
 
@@ -167,12 +148,7 @@ func (g *Gossip) forget(name string) {
 func (g *Gossip) IsMember(name string) bool { return g.peers[name].isMember }
 
 // NumMembers returns the size of the memberlist.
-func (g *Gossip) NumMembers() int { return g.counts.members }
-
-// HasLevellessMember reports whether a member's release is too old to advertise a protocol level. Such a member may run
-// the first release, which takes over the addresses of a node as soon as memberlist declares the node dead, even if the
-// node's agent is only restarting. memberlist must then wait for the whole of Config.Timeout.
-func (g *Gossip) HasLevellessMember() bool { return g.counts.levellessMembers > 0 }
+func (g *Gossip) NumMembers() int { return g.numMembers }
 
 // NodeAddress returns the address of the named Node, according to SetPeers.
 func (g *Gossip) NodeAddress(name string) (addr netip.Addr, isNode bool) {

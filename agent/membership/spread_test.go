@@ -36,7 +36,7 @@ func TestWhenAClaimTakesEffect(t *testing.T) {
 			a.receive(claim)
 		}, []boundary.Claim{claim}},
 		{"the holder has another key", func(a *testAgent) {
-			a.identities["n2"] = Result{Kind: GreetingPeer, Metadata: ready}
+			a.identities["n2"] = Result{OK: true, Metadata: ready}
 			a.lose("n2")
 			a.wait(checkDelay)
 			a.receive(claim)

@@ -52,6 +52,14 @@ func (n *Node) HasDSR() bool {
 // The switch deletes the learned flows when the address is removed. For protocols other than TCP, it also deletes them
 // when the traffic policy or the source ranges change.
 func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend) {
+	if s.Proto == of.ProtoTCP {
+		flow(l, c, TableState, 205, append(terms(ctInvalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
+			of.Goto(TablePreRouting))
+	}
+	if s.tracksDSR {
+		s.addDSRLookupFlows(l, c, base)
+		return
+	}
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
 	dst := of.IPDst
@@ -81,11 +89,6 @@ func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend)
 	if s.Proto == of.ProtoTCP {
 		specs = append(specs, of.LearnMatchValue(tcpSYN, 0))
 		cookieKey.Local, cookieKey.Sources = false, nil // these apply only to new connections
-		flow(l, c, TableState, 205, append(terms(ctInvalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
-			of.Goto(TablePreRouting))
-	}
-	if s.tracksDSR {
-		s.addDSRLookupFlows(l, c, base)
 	}
 	// Any change to this flow, even by an upgrade of the agent, deletes the learned flows of open connections.
 	flow(l, c, TableDSR, 200, append(terms(regDSRKnown.Is(0)), base...),
@@ -190,11 +193,8 @@ func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 			case b.Local:
 			case !b.Via.IsValid(): // TableDSR decides whether the endpoint is behind a tunnel
 				add(hostPrefix(b.Addr()), append(terms(regStandIn.Is(0)), more...)...)
-			case b.Via.Contains(b.Addr()):
+			default:
 				add(b.Via, more...)
-			default: // flows learned by earlier releases have the IPPool address itself
-				add(b.Via, more...)
-				add(hostPrefix(b.Addr()), more...)
 			}
 		}
 	}

@@ -35,8 +35,7 @@ func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	// The recorded node has left the cluster.
 	flow(l, c, TableDSR, 1, terms(tcp, regLB.Is(0)), regDSRKnown.Set(0), unknown)
 
-	// This flow shadows the flows with learn actions. They stay installed, because removing them would delete the flows
-	// that were learned under an earlier release.
+	// Other protocols learn a flow here. TCP only notes that it has picked, for the commit.
 	flow(l, c, TableDSR, 201, terms(tcp, regDSRKnown.Is(0)), regDSRKnown.Set(1), regDSRPicked.Set(1),
 		of.Resubmit(TableDSR))
 	flow(l, c, tableDSRCommit, 200, terms(tcp, regDSRPicked.Is(1), tcpSYN.Is(0)),

@@ -22,9 +22,6 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	flow(l, c, TableEgressMark, 200, tunnelled, n.markActions(mark)...)
 	if n.Cfg.TrafficMode == config.Hybrid {
 		n.repliesByTunnel(l, ip)
-		// Agents up to 0.4.0 route the replies past the bridge, so the bridge may have seen only one direction of an
-		// open connection.
-		flow(l, c, TableState, 210, append(tunnelled, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
 	}
 }
 

@@ -9,21 +9,12 @@ import (
 	"towtank/datapath/host"
 )
 
-// The priorities of the nat rules that EgressRules adds to chainEgress, in order. The packet mark selects the Egress
-// IP. An old iptables may drop the match on the packet mark (see the function rule), so the first two rules match the
-// connection mark too. The last column shows how each rule behaves after such a loss.
-//
-//	priority        matches                                  without -m mark
-//	egressPorts     both marks, the tunnel's source port     matches the same connections
-//	egressSource    both marks                               matches the same connections
-//	egressUnmarked  no packet mark; the action is RETURN     always returns
-//	bandEgress      the packet mark                          is never reached
-//
-// Agents up to 0.2.0 read their marks from the last rule, so a rollback needs that rule.
+// The priorities of the nat rules that EgressRules adds to chainEgress, in order. The rule of priority egressPorts also
+// matches the tunnel's source port. The packet mark selects the Egress IP. An old iptables may drop the match on the
+// packet mark (see the function rule), so both rules match the connection mark too.
 const (
-	egressPorts    = bandEgress - 10
-	egressSource   = bandEgress - 5
-	egressUnmarked = bandEgress - 1
+	egressPorts  = bandEgress - 10
+	egressSource = bandEgress - 5
 )
 
 // The priorities of the mangle rules that drop new connections whose mark belongs to no Egress IP.
@@ -53,8 +44,6 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 			withEphemeralPorts(ip))
 	}
 	rule(l, v6, "nat", chainEgress, egressSource, "! -o %s %s -j SNAT --to-source %s", gateway, both, ip)
-	rule(l, v6, "nat", chainEgress, egressUnmarked, "-m mark --mark 0x0/%#x -j RETURN", MarkMask)
-	rule(l, v6, "nat", chainEgress, bandEgress, "! -o %s -m mark --mark %s -j SNAT --to-source %s", gateway, value, ip)
 }
 
 // dropUnknownMarks adds the iptables rules that drop a new connection whose Egress mark has no SNAT rules, so that the

@@ -204,10 +204,9 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 // the source or as the destination. The function does not check that the flow belongs to policies.
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
-	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it
 	asSource := matchNetwork(hostPrefix(a), false)
 	asDestination := matchNetwork(hostPrefix(a), true)
-	for _, match := range [][]of.Term{asSource, asDestination, inRegister} {
+	for _, match := range [][]of.Term{asSource, asDestination} {
 		if f, err := of.NewFlow(0, 0, 0).Match(match...).Build(); err == nil {
 			wanted = append(wanted, f.Match().Fields())
 		}

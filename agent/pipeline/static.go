@@ -189,8 +189,6 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
-	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. After an
-	// upgrade it is an orphan, and stays in force until the Services have their own lookup flows.
 	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
 		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {

@@ -6,25 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/agent/boundary"
-	"towtank/agent/concern"
 	"towtank/agent/membership"
 	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 )
-
-// NewWithClaims is like New, but the node can publish claims, and so places addresses from pools as a real agent does.
-// Such a node adds an address only once it has the address's other objects. Call Converge to get that far.
-func NewWithClaims(tb testing.TB, newConcerns func(*concern.Env) []*concern.Concern) *Node {
-	tb.Helper()
-	var n *Node
-	n = New(tb, func(env *concern.Env) []*concern.Concern {
-		env.Claim = func(claims []boundary.Claim) { n.published = append(n.published, claims...) }
-		return newConcerns(env)
-	})
-	return n
-}
 
 // maxRounds bounds Converge. A takeover needs about five rounds.
 const maxRounds = 100

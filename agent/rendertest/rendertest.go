@@ -44,6 +44,7 @@ var objects string
 type Node struct {
 	*concern.Env
 	concerns []*concern.Concern
+	clock frozenClock
 	dirty    map[string]bool
 	// published has the claims that the node has published since Converge last reported them back.
 	published []boundary.Claim
@@ -52,8 +53,7 @@ type Node struct {
 // New returns the test node. The function newConcerns creates the parts of the agent under test, such as the part that
 // handles Services. Those parts receive all initial events before New returns, so the node is ready to render.
 //
-// The node cannot publish claims, so it places addresses from pools as it does among agents before version 0.6. See
-// NewWithClaims for the normal placement.
+// The node adds an address from a pool only once it has the address's other objects. Call Converge to get that far.
 func New(tb testing.TB, newConcerns func(*concern.Env) []*concern.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
@@ -66,11 +66,12 @@ func New(tb testing.TB, newConcerns func(*concern.Env) []*concern.Concern) *Node
 	n := &Node{dirty: map[string]bool{}}
 	n.Env = &concern.Env{
 		State: state.New(cfg), Store: datapath.NewStore(), Log: klog.Background(),
-		Clock: frozenClock{}, Cluster: fakeCluster{tb: tb}, Members: fakeMembers{},
+		Clock: &n.clock, Cluster: fakeCluster{tb: tb}, Members: fakeMembers{},
 		Dirty: func(unit string) { n.dirty[unit] = true }, IsClean: func(unit string) bool { return !n.dirty[unit] },
 		Wake: func() {}, Retry: func(string) {}, Restored: func() bool { return true },
 	}
 	n.SetFeatures(datapath.Features{Datapath: modes.UserspaceDatapath})
+	n.Claim = func(claims []boundary.Claim) { n.published = append(n.published, claims...) }
 	n.concerns = newConcerns(n.Env)
 	for i, pod := range []string{"client", "server"} {
 		a := boundary.Attachment{ContainerID: pod, Ifname: "eth0"}
@@ -196,16 +197,34 @@ func Check(tb testing.TB, name, text string) {
 	}
 }
 
-// frozenClock is a Clock whose time never advances and whose timers never fire.
-type frozenClock struct{}
-
-func (frozenClock) Now() time.Time { return time.Unix(0, 0) }
-
-func (frozenClock) AfterFunc(time.Duration, boundary.TimerClass, func()) boundary.Timer {
-	return frozenClock{}
+// RunTimers fires the timers that are pending now, without advancing the time.
+func (n *Node) RunTimers() {
+	timers := n.clock.timers
+	n.clock.timers = nil
+	for _, t := range timers {
+		if !t.isStopped {
+			t.fire()
+		}
+	}
 }
 
-func (frozenClock) Stop() {}
+// frozenClock is a Clock whose time never advances, and whose timers fire only in RunTimers.
+type frozenClock struct{ timers []*frozenTimer }
+
+func (*frozenClock) Now() time.Time { return time.Unix(0, 0) }
+
+func (c *frozenClock) AfterFunc(_ time.Duration, _ boundary.TimerClass, f func()) boundary.Timer {
+	t := &frozenTimer{fire: f}
+	c.timers = append(c.timers, t)
+	return t
+}
+
+type frozenTimer struct {
+	fire      func()
+	isStopped bool
+}
+
+func (t *frozenTimer) Stop() { t.isStopped = true }
 
 // fakeCluster is a Cluster that logs Events, and never completes status updates.
 type fakeCluster struct {

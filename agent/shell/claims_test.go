@@ -125,7 +125,7 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 		time.Sleep(10 * time.Second) // less than the timeout
 		n1.expectAlwaysAlive("n1 n2")
 		g := NewWithT(w.t)
-		g.Expect(n1.last()).To(And(HaveField("WithoutClaims", false), HaveField("Readiness", HaveKey("n2"))))
+		g.Expect(n1.last()).To(HaveField("Readiness", HaveKey("n2")))
 		time.Sleep(10 * time.Second) // the timeout passes
 		n1.expectAlive("n1")
 		g.Expect(n1.last().Unattended).To(ConsistOf("n2"))

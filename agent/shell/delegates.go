@@ -12,10 +12,7 @@ import (
 )
 
 // eventDelegate is the memberlist.EventDelegate of Members. It passes on joins, leaves and metadata updates.
-type eventDelegate struct {
-	m *Members
-	c *memberlist.Config
-}
+type eventDelegate struct{ m *Members }
 
 func (d eventDelegate) NotifyJoin(node *memberlist.Node) { d.NotifyUpdate(node) }
 
@@ -23,26 +20,13 @@ func (d eventDelegate) NotifyUpdate(node *memberlist.Node) {
 	addr, _ := netip.AddrFromSlice(node.Addr)
 	d.m.step(func(now time.Time) {
 		d.m.gossip.MemberAlive(now, node.Name, addr.Unmap(), membership.Metadata(node.Meta))
-		d.setSuspicionTimeout()
 	})
 }
 
 func (d eventDelegate) NotifyLeave(node *memberlist.Node) {
 	d.m.step(func(now time.Time) {
 		d.m.gossip.MemberGone(now, node.Name, membership.Metadata(node.Meta))
-		d.setSuspicionTimeout()
 	})
-}
-
-// setSuspicionTimeout sets how long memberlist waits before it declares a suspected member dead; see
-// membership.Gossip.HasLevellessMember. The caller holds mu.
-//
-// Writing SuspicionMult is safe, because memberlist reads it under the lock that it holds while it reports an event.
-func (d eventDelegate) setSuspicionTimeout() {
-	d.c.SuspicionMult = 1
-	if d.m.gossip.HasLevellessMember() {
-		d.c.SuspicionMult = max(1, int(d.m.cfg.timeout()/d.c.ProbeInterval))
-	}
 }
 
 // mergeDelegate is the memberlist.MergeDelegate of Members. It sees the other side's list in each join.

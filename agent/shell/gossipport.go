@@ -2,6 +2,7 @@ package shell
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -9,35 +10,32 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"towtank/agent/membership"
 )
 
 // The first bytes by which the TCP streams at the gossip port are told apart.
 const (
-	// greetingByte tests which kind of agent listens at the port. An agent that keeps track of incompatible peers
-	// replies with the same byte, which from protocol level 5 is followed by its gossip metadata. memberlist has no
-	// message type with this value.
+	// greetingByte asks whether an agent listens at the port. An agent replies with the same byte, followed by its gossip
+	// metadata. memberlist has no message type with this value.
 	greetingByte = 'T'
 	// encryptedByte is memberlist's encryptMsg, which starts an encrypted stream.
 	encryptedByte = 10
 )
 
-// gossipPort shares one TCP and UDP port between two memberlists, an encrypted one and a clear-text one. It dispatches
-// incoming traffic as follows:
-//   - A TCP stream that starts with greetingByte is answered by the gossipPort, and reaches neither memberlist.
-//   - From an agent that is known to gossip in clear text, all UDP packets and the unencrypted TCP streams go to the
-//     clear-text memberlist; see newCleartext.
-//   - All other traffic goes to the encrypted memberlist, which drops what it cannot decrypt.
+// gossipPort is the TCP and UDP port of the gossip. It answers a TCP stream that starts with greetingByte itself, and
+// passes all other traffic to the memberlist, which drops what it cannot decrypt.
 type gossipPort struct {
 	memberlist.Transport
-	m                  *Members
-	members, cleartext *listener
-	closed             chan struct{}
+	m       *Members
+	members *listener
+	closed  chan struct{}
 	// hasReceived is set by each incoming packet, and cleared by Members.watchForDeafness.
 	hasReceived atomic.Bool
 }
 
-// listener is the memberlist.Transport of one memberlist. It sends through the shared gossipPort, and receives only the
-// packets and streams that the port dispatches to it.
+// listener is the memberlist's Transport. It sends through the gossipPort, and receives the packets and streams that
+// the port passes on.
 type listener struct {
 	*gossipPort
 	packets chan *memberlist.Packet
@@ -47,16 +45,14 @@ type listener struct {
 func (l *listener) PacketCh() <-chan *memberlist.Packet { return l.packets }
 func (l *listener) StreamCh() <-chan net.Conn           { return l.streams }
 
-// Shutdown does nothing, because the shared port outlives both memberlists. gossipPort.close closes it.
+// Shutdown does nothing, because the port outlives the memberlist. gossipPort.close closes it.
 func (l *listener) Shutdown() error { return nil }
 
 // openGossipPort binds the gossip port, or uses MembersConfig.Transport if that is set. The caller must then run
 // serve.
 func openGossipPort(m *Members) (*gossipPort, error) {
 	p := &gossipPort{Transport: m.cfg.Transport, m: m, closed: make(chan struct{})}
-	for _, l := range []**listener{&p.members, &p.cleartext} {
-		*l = &listener{gossipPort: p, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
-	}
+	p.members = &listener{gossipPort: p, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
 	if p.Transport == nil {
 		sockets, err := openGossipSockets(m.cfg.Bind, p.deliver)
 		if err != nil {
@@ -81,22 +77,18 @@ func (p *gossipPort) serve() {
 	}
 }
 
-// deliver hands an incoming packet to the encrypted or the clear-text memberlist.
+// deliver hands an incoming packet to the memberlist.
 func (p *gossipPort) deliver(packet *memberlist.Packet) {
 	p.hasReceived.Store(true)
-	to := p.members
-	if p.m.isCleartextPeer(hostOf(packet.From.String())) {
-		to = p.cleartext
-	}
 	select {
-	case to.packets <- packet:
+	case p.members.packets <- packet:
 	case <-p.m.down:
 	}
 }
 
 // accept reads the first byte of a new TCP stream. If that is greetingByte, with which another agent tests who listens
 // at this port, accept replies with the same byte and this agent's metadata. Otherwise it hands the stream to the
-// encrypted or the clear-text memberlist.
+// memberlist.
 func (p *gossipPort) accept(c net.Conn) {
 	first := make([]byte, 1)
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
@@ -105,20 +97,16 @@ func (p *gossipPort) accept(c net.Conn) {
 		return
 	}
 	from := hostOf(c.RemoteAddr().String())
-	to := p.members
 	p.m.step(func(now time.Time) { p.m.gossip.Contacted(now, from) })
-	switch {
-	case first[0] == greetingByte:
+	if first[0] == greetingByte {
 		if !p.m.stopped() {
 			_, _ = c.Write(append(first, gossipDelegate{p.m}.NodeMeta(0)...))
 		}
 		_ = c.Close()
 		return
-	case first[0] != encryptedByte && p.m.isCleartextPeer(from):
-		to = p.cleartext
 	}
 	select {
-	case to.streams <- peekedConn{c, io.MultiReader(bytes.NewReader(first), c)}:
+	case p.members.streams <- peekedConn{c, io.MultiReader(bytes.NewReader(first), c)}:
 	case <-p.m.down:
 		_ = c.Close()
 	}
@@ -143,25 +131,29 @@ func (p *gossipPort) DialTimeout(address string, timeout time.Duration) (net.Con
 // greetingByte.
 const maxGreetingLength = 64
 
-// greet tests which kind of agent listens at the given "host:port". It sends greetingByte over TCP, and returns the
-// first byte of the reply, and the metadata if there is any. It returns io.EOF if the peer accepts the connection and
-// closes it without a reply.
-func (p *gossipPort) greet(to string) (first byte, metadata string, err error) {
+const greetDialTimeout = 500 * time.Millisecond
+
+// greet reports whether an agent listens at the given "host:port", and returns its metadata. The agent of an older
+// release replies to greetingByte without metadata, with memberlist's encrypted error, or by closing the connection.
+func (p *gossipPort) greet(to string) (metadata membership.Metadata, isAgent bool) {
 	c, err := p.DialTimeout(to, greetDialTimeout)
 	if err != nil {
-		return 0, "", err
+		return "", false
 	}
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
-	b := []byte{greetingByte}
-	if _, err := c.Write(b); err != nil {
-		return 0, "", err
+	first := []byte{greetingByte}
+	if _, err := c.Write(first); err != nil {
+		return "", false
 	}
-	if _, err := io.ReadFull(c, b); err != nil || b[0] != greetingByte {
-		return b[0], "", err
+	if _, err := io.ReadFull(c, first); err != nil {
+		return "", errors.Is(err, io.EOF)
 	}
-	rest, _ := io.ReadAll(io.LimitReader(c, maxGreetingLength)) // After an error, the peer counts as an older agent.
-	return greetingByte, string(rest), nil
+	if first[0] != greetingByte {
+		return "", first[0] == encryptedByte
+	}
+	rest, _ := io.ReadAll(io.LimitReader(c, maxGreetingLength)) // After an error, the next greeting brings it.
+	return membership.Metadata(rest), true
 }
 
 // close shuts down the transport, and then stops the goroutine that runs p.serve. The order matters, because the

@@ -1,7 +1,6 @@
 package shell
 
 import (
-	"net/netip"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -42,6 +41,10 @@ func (m *Members) tick() {
 	})
 }
 
+// incompatibleMessage does not blame the keys, because the greeting is not encrypted and cannot show that they differ.
+const incompatibleMessage = "A peer agent answers over TCP but not over gossip, and is treated as alive. " +
+	"If this lasts, compare the agents' gossip keys"
+
 // carryOut starts the work in output. It must not wait for the network, because memberlist holds its lock while it
 // reports an event. Only Advertise takes that lock, and no event of memberlist causes it.
 func (m *Members) carryOut(output membership.Output) {
@@ -65,10 +68,10 @@ func (m *Members) carryOut(output membership.Output) {
 		}()
 	}
 	for _, peer := range output.MustReport {
-		m.log.Info(peerKindMessages[peer.Kind], "peer", peer.Node)
+		m.log.Info(incompatibleMessage, "peer", peer)
 	}
 	for _, peer := range output.Identified {
-		m.log.V(2).Info(peerKindMessages[peer.Kind], "peer", peer.Node)
+		m.log.V(2).Info(incompatibleMessage, "peer", peer)
 	}
 	if output.AdvertiseFailed {
 		m.log.Error(nil, "Failed to advertise this node's state by gossip; other agents still see the previous state")
@@ -96,7 +99,7 @@ func (m *Members) perform(request membership.Request) (result membership.Result)
 		}
 		result.OK = err == nil
 	case membership.Identify:
-		result.Kind, result.Metadata = m.identify(to)
+		result.Metadata, result.OK = m.port.greet(m.gossipAddress(to.Addr))
 	}
 	return result
 }
@@ -119,10 +122,4 @@ func (m *Members) isMember(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.gossip.IsMember(name)
-}
-
-func (m *Members) isCleartextPeer(addr netip.Addr) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.gossip.IsCleartextPeer(addr)
 }

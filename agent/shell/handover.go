@@ -14,8 +14,7 @@ import (
 // message with the gossip key, and limits it to 20 MB.
 //
 // gob is slow for long lists. If the Handover's Step is boundary.Answer and its Attempt is not 0, its connections are
-// therefore encoded by the function pack and appended to the gob data. Older agents cannot read that format, but their
-// requests always have Attempt 0.
+// therefore encoded by the function pack and appended to the gob data.
 const handoverPrefix = "handover "
 
 // maxConcurrentHandovers limits the TCP connections that SendHandover has open at once. The limit matters when a node

@@ -3,7 +3,6 @@ package shell_test
 import (
 	"io"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/go-logr/logr/funcr"
 	"github.com/hashicorp/memberlist"
+	. "github.com/onsi/gomega"
 
 	"towtank/agent/shell"
 )
@@ -18,67 +18,6 @@ import (
 // Sleeps in this file use virtual time. Each is the time that the agents are allowed.
 
 const allFourNodes = "n1 n2 n3 n4"
-
-// expectAllAliveFor lets length pass, and fails the test if any of lists does not have all four nodes meanwhile.
-func expectAllAliveFor(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
-	t.Helper()
-	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		for name, list := range lists {
-			var alive []string
-			for _, n := range list.Members() {
-				alive = append(alive, n.Name)
-			}
-			slices.Sort(alive)
-			if strings.Join(alive, " ") != allFourNodes {
-				t.Fatalf("%s, of the first release, counts %v", name, alive)
-			}
-		}
-	}
-}
-
-// Agents of the first release are upgraded one by one, and then rolled back; each is down for 3 s. By default they
-// gossip in clear text, and the first new agents have no key yet, because the controller has not filled the Secret. All
-// agents treat all nodes as alive throughout, so no Egress IP moves or is on two nodes.
-func TestGossipInARollingUpdate(t *testing.T) {
-	t.Run("as shipped", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Keys: t.TempDir()}) })
-	t.Run("with one key", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Key: key(1)}) })
-}
-
-func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
-	onNetwork(t, 4, func(w *network) {
-		t := w.t
-		names := strings.Fields(allFourNodes)
-		shipped := cfg.Keys != ""
-		old := map[string]*memberlist.Memberlist{}
-		updated := map[string]*member{}
-		for _, name := range names {
-			old[name] = w.startFirstRelease(name, cfg.Key)
-		}
-		time.Sleep(time.Second)
-		for _, name := range names {
-			_ = old[name].Shutdown()
-			delete(old, name)
-			expectAllAliveFor(t, old, 3*time.Second)
-			updated[name] = w.start(name, cfg)
-			expectAllAliveFor(t, old, 20*time.Second)
-			if got, want := updated["n1"].last().FirstRelease, shipped && len(old) > 0; got != want {
-				t.Errorf("with %d agents of the first release n1 says FirstRelease: %t", len(old), got)
-			}
-			if shipped && name == "n2" {
-				writeKeyFile(t, cfg.Keys, "1", key(1))
-			}
-		}
-		for _, name := range names {
-			updated[name].expectAlwaysAlive(allFourNodes)
-			updated[name].Close()
-			expectAllAliveFor(t, old, 3*time.Second)
-			list := w.startFirstRelease(name, cfg.Key)
-			expectAllAliveFor(t, old, 3*time.Second) // it joins for this long before it takes addresses
-			old[name] = list
-			expectAllAliveFor(t, old, 20*time.Second)
-		}
-	})
-}
 
 // Clear-text gossip claims that a dead node is alive, and that a live node is dead. The agent ignores both, whether
 // they come from a clear-text peer or from a machine that is not a node.
@@ -154,39 +93,26 @@ func TestGossipCountsIncompatiblePeers(t *testing.T) {
 	}
 }
 
-// An agent of an earlier release with another key treats the other nodes as dead and takes every address, so they must
-// take none. That also holds while it is being replaced, because its node still has the addresses. With the same key it
-// is a normal member.
-func TestGossipYieldsToLegacyAgentsWithAnotherKey(t *testing.T) {
-	onNetwork(t, 4, func(w *network) {
-		cfg := shell.MembersConfig{Key: key(1)}
-		n3 := w.startFirstRelease("n3", key(1))
-		legacy := w.startFirstRelease("n4", key(2))
-		n1 := w.start("n1", cfg)
-		n2 := w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
-		time.Sleep(20 * time.Second)
-		_ = legacy.Shutdown()
-		time.Sleep(5 * time.Second)
-		n1.expectAlwaysAlive("n4")
-		n2.expectAlwaysAlive("n4")
-		n4 := w.start("n4", cfg)
-		time.Sleep(time.Second)
-		n1.expectAlive(allFourNodes)
-		if !n1.last().EarlierRelease {
-			t.Error("n1 does not say that n3 is of an earlier release")
-		}
-		_ = n3.Shutdown()
-		w.start("n3", cfg)
-		time.Sleep(time.Second)
-		if e := n1.last(); e.EarlierRelease || len(e.Alive) != 4 {
-			t.Errorf("all are updated, and n1 says %+v", e)
-		}
-		n4.Close()
-		w.startFirstRelease("n4", key(2))
-		time.Sleep(2 * time.Second) // it takes addresses after 3 s
-		n1.expectAlive("n4")
-		n2.expectAlive("n4")
-	})
+// An agent of the first release is reported as older, whether it shares the key, has another one, or has none.
+func TestGossipReportsOlderAgents(t *testing.T) {
+	for name, theirKey := range map[string][]byte{"same key": key(1), "another key": key(2), "clear text": nil} {
+		t.Run(name, func(t *testing.T) {
+			onNetwork(t, 2, func(w *network) {
+				g := NewWithT(w.t)
+				cfg := shell.MembersConfig{Key: key(1)}
+				old := w.startFirstRelease("n2", theirKey)
+				n1 := w.start("n1", cfg)
+				time.Sleep(time.Minute)
+				n1.expectAlwaysAlive("n1 n2")
+				g.Expect(n1.last().Older).To(ConsistOf("n2"))
+
+				g.Expect(old.Shutdown()).To(Succeed())
+				w.start("n2", cfg)
+				time.Sleep(5 * time.Second)
+				g.Expect(n1.last()).To(And(HaveField("Older", BeEmpty()), HaveField("Silent", BeEmpty())))
+			})
+		})
+	}
 }
 
 // After a stall, an agent answers over TCP before it is a member again. That says nothing about its key, and

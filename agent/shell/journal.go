@@ -27,8 +27,7 @@ const (
 const (
 	ClassIPAM      datapath.Class = "ipam"
 	ClassAPIStatus datapath.Class = "api-status" // statuses, addresses of Egresses, groups
-	ClassAPIGet    datapath.Class = "api-get"
-	ClassRecord    datapath.Class = "record" // Events
+	ClassRecord    datapath.Class = "record"     // Events
 )
 
 // Write is a journal entry for one write by the agent, such as an OpenFlow bundle, an OVSDB transaction, an

@@ -32,7 +32,7 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 			}
 		}
 		understood("without a key", false)
-		n1.expectAlwaysAlive("n2")
+		n1.expectAlwaysAlive("n1 n2")
 		writeKeyFile(t, dir, "1", key(1))
 		understood("with the key", true)
 		writeKeyFile(t, dir, "2", key(2))

@@ -70,19 +70,16 @@ type Members struct {
 	handle func(any)
 	log    klog.Logger
 	port   *gossipPort
-	// keys and cleartext are nil if the gossip is not encrypted.
-	keys      *gossipKeys
-	cleartext *memberlist.Memberlist
+	keys *gossipKeys // nil if the gossip is not encrypted
 
 	broadcasts *memberlist.TransmitLimitedQueue
 
 	changed       chan struct{} // wakes postEvents
 	pingSlots     chan struct{} // semaphore for pings
 	handoverSlots chan struct{} // semaphore for SendHandover
-	identifySlots chan struct{} // semaphore for the joins of identify
 
 	stop     chan struct{} // closed when shutdown begins
-	down     chan struct{} // closed when the memberlists have shut down
+	down     chan struct{} // closed when the memberlist has shut down
 	stopOnce sync.Once
 
 	// mu guards the fields below. memberlist and the queue broadcasts take it while they hold their own locks, so its
@@ -111,7 +108,6 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		changed:       make(chan struct{}, 1),
 		pingSlots:     make(chan struct{}, maxConcurrentPings),
 		handoverSlots: make(chan struct{}, maxConcurrentHandovers),
-		identifySlots: make(chan struct{}, maxConcurrentIdentifyJoins),
 		stop:          make(chan struct{}),
 		down:          make(chan struct{}),
 	}
@@ -136,8 +132,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	return m, nil
 }
 
-// start loads the keys, opens the gossip port, and creates the memberlist. With encryption it also creates the
-// clear-text memberlist.
+// start loads the keys, opens the gossip port, and creates the memberlist.
 func (m *Members) start() (err error) {
 	if m.cfg.Keys != "" || m.cfg.Key != nil {
 		if m.keys, err = newGossipKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
@@ -150,19 +145,15 @@ func (m *Members) start() (err error) {
 	go m.port.serve()
 	c := m.baseConfig(m.port.members)
 	configureFastDetection(c)
-	c.Events = eventDelegate{m, c}
+	c.Events = eventDelegate{m}
 	c.Delegate = gossipDelegate{m}
 	c.Merge = mergeDelegate{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {
 		c.Keyring = m.keys.ring
-		m.cleartext, err = newCleartext(m)
 	}
-	if err == nil {
-		m.list, err = memberlist.Create(c)
-	}
-	if err != nil {
+	if m.list, err = memberlist.Create(c); err != nil {
 		return errors.Join(err, m.shutdown())
 	}
 	return nil
@@ -201,7 +192,7 @@ func (m *Members) sendOverTCP(to membership.Target, message []byte) error {
 	return m.list.SendReliable(node, message)
 }
 
-// baseConfig returns the settings that the encrypted and the clear-text memberlist share, with t as the transport.
+// baseConfig returns the memberlist's name, address and timeout, with t as the transport.
 func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Node
@@ -252,7 +243,7 @@ func configureFastDetection(c *memberlist.Config) {
 // proportional to the number of nodes, and thousands may join at once.
 const eventDelayPerMember = 20 * time.Microsecond
 
-// postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlists have shut down.
+// postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlist has shut down.
 func (m *Members) postEvents() {
 	for {
 		select {
@@ -347,10 +338,8 @@ func (m *Members) stopped() bool {
 }
 
 func (m *Members) shutdown() (err error) {
-	for _, list := range []*memberlist.Memberlist{m.list, m.cleartext} {
-		if list != nil {
-			err = errors.Join(err, list.Shutdown())
-		}
+	if m.list != nil {
+		err = m.list.Shutdown()
 	}
 	close(m.down)
 	return errors.Join(err, m.port.close())

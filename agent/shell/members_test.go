@@ -170,5 +170,4 @@ func TestMembersOnLoopback(t *testing.T) {
 	}
 	g := gomega.NewWithT(t)
 	g.Eventually(complete.Load, "2m", "5ms").Should(gomega.BeEquivalentTo(3))
-	g.Eventually(cleartext.NumMembers, "2m", "5ms").Should(gomega.Equal(len(peers)))
 }

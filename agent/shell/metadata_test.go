@@ -40,14 +40,7 @@ func TestGossipSpreadsReadiness(t *testing.T) {
 		n2 = w.start("n2", shell.MembersConfig{})
 		time.Sleep(4 * time.Second)
 		for _, m := range []*member{n1, n2, n3} {
-			g.Expect(m.last()).To(And(HaveField("Readiness", BeEmpty()), HaveField("HashOnly", false)))
-		}
-
-		n2.SetReadiness(boundary.Unable)
-		w.startFirstRelease("n4", nil)
-		time.Sleep(time.Second)
-		for _, m := range []*member{n1, n2, n3} {
-			g.Expect(m.last()).To(And(HaveField("Readiness", BeEmpty()), HaveField("HashOnly", true)))
+			g.Expect(m.last()).To(HaveField("Readiness", BeEmpty()))
 		}
 	})
 }
@@ -108,8 +101,8 @@ func TestGossipGivesUpOnAPeerThatDoesNotRead(t *testing.T) {
 	})
 }
 
-// An agent with another gossip key reports its level and readiness in its greeting, so the others keep using the
-// present rules. They know that its claims do not reach them.
+// An agent with another gossip key reports its level and readiness in its greeting, so the others do not take
+// it for an older agent. They know that its claims do not reach them.
 func TestGossipKeepsItsLevelBesideAnotherKey(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		g := NewWithT(w.t)
@@ -117,9 +110,9 @@ func TestGossipKeepsItsLevelBesideAnotherKey(t *testing.T) {
 		w.start("n2", shell.MembersConfig{Key: key(1)})
 		n3 := w.start("n3", shell.MembersConfig{Key: key(2)})
 		time.Sleep(20 * time.Second)
-		usesPresentRules := And(HaveField("HashOnly", false), HaveField("WithoutGrades", false))
-		g.Expect(n1.last()).To(And(usesPresentRules, HaveField("Silent", ConsistOf("n3"))))
-		g.Expect(n3.last()).To(And(usesPresentRules, HaveField("Silent", ConsistOf("n1", "n2"))))
+		hasNoOlderPeer := HaveField("Older", BeEmpty())
+		g.Expect(n1.last()).To(And(hasNoOlderPeer, HaveField("Silent", ConsistOf("n3"))))
+		g.Expect(n3.last()).To(And(hasNoOlderPeer, HaveField("Silent", ConsistOf("n1", "n2"))))
 
 		n3.SetReadiness(boundary.Unable)
 		time.Sleep(2 * time.Second)

@@ -172,8 +172,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
 	s.gauge("members",
-		"Number of nodes that are alive according to gossip. This node is not counted while older agents use "+
-			"another gossip key.", len(st.Alive))
+		"Number of nodes that are alive according to gossip.", len(st.Alive))
 	s.gauge("isolated", "1 if this node has lost its network, and therefore takes over no addresses.",
 		boolToInt(st.Isolated))
 	s.gauge("cni_requests_open", "Number of CNI requests in progress.", i.Journal.openCalls)

@@ -43,7 +43,7 @@ func unconnectedMembers(t *testing.T) *Members {
 	t.Cleanup(func() { m.step(m.gossip.Stop) })
 	for _, name := range []string{"n1", "n2"} {
 		node := &memberlist.Node{Name: name, Meta: releasedMessage(NewWithT(t), "metadata")}
-		eventDelegate{m, &memberlist.Config{}}.NotifyJoin(node)
+		eventDelegate{m}.NotifyJoin(node)
 	}
 	return m
 }
@@ -57,8 +57,7 @@ func TestReleasedMetadataAndClaims(t *testing.T) {
 	m.mu.Unlock()
 	g.Expect(event.Readiness).To(HaveKeyWithValue("n1", boundary.NoRouter))
 	g.Expect(event.Claims).To(Equal(releasedClaims[:1])) // The second entry withdraws a claim.
-	g.Expect(event).To(And(
-		HaveField("HashOnly", false), HaveField("WithoutClaims", false), HaveField("WithoutGrades", false)))
+	g.Expect(event).To(HaveField("Older", BeEmpty()))
 	g.Expect(encodeClaims(releasedClaims)).To(BeEquivalentTo(releasedMessage(g, "claims")))
 }
 
@@ -66,7 +65,7 @@ func TestReleasedStateExchange(t *testing.T) {
 	g := NewWithT(t)
 	text := string(releasedMessage(g, "state"))
 	want := membership.State{Claims: releasedClaims, Silent: []membership.SilentNode{
-		{Name: "n3", Metadata: membership.MetadataOf(membership.CurrentLevel, boundary.Stale)},
+		{Name: "n3", Metadata: membership.MetadataOf(boundary.Stale)},
 		{Name: "n4"},
 		{Name: "n5", IsUnattended: true, GraceLeft: 90 * time.Second},
 	}}
@@ -87,10 +86,10 @@ func TestReleasedGreeting(t *testing.T) {
 		_, _ = far.Write(reply)
 	}()
 	m := &Members{port: &gossipPort{Transport: pipeTransport{conn: near}}}
-	kind, metadata := m.identify(membership.Target{Node: "n1"})
+	metadata, isAgent := m.port.greet("n1")
 	g.Expect(<-request).To(Equal(reply[:1]))
-	g.Expect(kind).To(Equal(membership.GreetingPeer))
-	g.Expect(metadata).To(Equal(membership.MetadataOf(membership.CurrentLevel, boundary.NoRouter)))
+	g.Expect(isAgent).To(BeTrue())
+	g.Expect(metadata).To(Equal(membership.MetadataOf(boundary.NoRouter)))
 }
 
 // pipeTransport is a memberlist.Transport that returns conn for every address.

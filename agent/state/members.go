@@ -7,39 +7,25 @@ import (
 	"towtank/agent/reads"
 )
 
-// Members lists the live nodes and their readiness, as this agent has learned them by gossip with the other agents.
-// boundary.MembersEvent documents most of the fields.
-type Members struct {
-	Alive                        []string // sorted
-	Keyless                      bool     // this node is not a member, because the others have a different gossip key
-	EarlierRelease, FirstRelease bool
-	HashOnly                     bool
-	Readiness                    map[string]boundary.Readiness
-	WithoutClaims, Isolated      bool
-	Unattended                   []string // sorted
-}
-
 // Member is what the gossip says about one node. Each flag is set if the list of the same name in boundary.MembersEvent
 // has the node.
 type Member struct {
-	Alive, Silent, Unattended, Forwarding, Unreachable, Switchless, Left bool
+	Alive, Silent, Unattended, Forwarding, Unreachable, Switchless, Left, Older bool
 
 	Readiness boundary.Readiness
 }
 
-// GossipState has the results of the gossip between agents that apply to the whole cluster or to this agent, such as
-// whether an older release is running. They change rarely. Members and boundary.MembersEvent document most of the
-// fields.
+// GossipState has the results of the gossip that apply to this agent itself. They change rarely.
 type GossipState struct {
-	HashOnly, WithoutClaims, WithoutGrades bool
-	Keyless, Isolated                      bool
+	// Isolated is as in boundary.MembersEvent.
+	Isolated bool
 	// Alone is set if this agent hears no other agent, although at least two other nodes may be up.
 	Alone bool
 }
 
-// Members returns the whole gossip membership. A reads.Reader that calls Members runs again after a change to any
-// member, so prefer MemberOf, IsAlive and GossipOf.
-func (v *View) Members() Members { return v.members.Get() }
+// Alive returns the sorted names of the live gossip members. A reads.Reader that calls Alive runs again after a change
+// to any member, so prefer Member and IsAlive.
+func (v *View) Alive() []string { return v.aliveList.Get() }
 
 // IsAlive reports whether node is a live gossip member.
 func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
@@ -52,8 +38,7 @@ func (v *View) Member(node string) Member {
 	return m
 }
 
-// Gossip returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
-// whether an older release is running.
+// Gossip returns the results of the gossip that apply to this agent itself.
 func (v *View) Gossip() GossipState { return v.gossip.Get() }
 
 func (s *State) applyMembers(e boundary.MembersEvent) {
@@ -65,30 +50,10 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 	s.applyAlive(e.Alive)
 	reads.Replace(s.unusualMembers, unusualMembers(e))
 
-	isMember := s.alive.Peek(s.View.Cfg.NodeName)
-	withoutClaims := e.WithoutClaims || e.HashOnly || e.EarlierRelease || e.FirstRelease
 	hearsOthers := len(e.Alive)-len(e.Silent) > 1
 	unheard := len(e.Silent) + len(e.Unattended) + len(e.Unreachable)
-	gossip := GossipState{
-		HashOnly:      e.HashOnly,
-		WithoutClaims: withoutClaims,
-		WithoutGrades: e.WithoutGrades || withoutClaims,
-		Keyless:       e.Joined && !isMember,
-		Isolated:      e.Isolated,
-		Alone:         !hearsOthers && unheard > 1,
-	}
-	s.View.gossip.Set(gossip)
-	s.View.members.Set(Members{
-		Alive:          e.Alive,
-		Keyless:        gossip.Keyless,
-		EarlierRelease: e.EarlierRelease,
-		FirstRelease:   e.FirstRelease,
-		HashOnly:       e.HashOnly,
-		Readiness:      e.Readiness,
-		WithoutClaims:  withoutClaims,
-		Isolated:       e.Isolated,
-		Unattended:     e.Unattended,
-	})
+	s.View.gossip.Set(GossipState{Isolated: e.Isolated, Alone: !hearsOthers && unheard > 1})
+	s.View.aliveList.Set(e.Alive)
 	s.applyClaims(e.Claims)
 	if e.Joined {
 		s.reached.Set(Gossip, true)
@@ -97,7 +62,7 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 
 // applyAlive makes the table of live nodes equal to the given list of node names, which must be sorted.
 func (s *State) applyAlive(is []string) {
-	was := s.View.Members().Alive
+	was := s.View.Alive()
 	for len(was) > 0 || len(is) > 0 {
 		switch {
 		case len(is) == 0 || (len(was) > 0 && was[0] < is[0]):
@@ -114,7 +79,7 @@ func (s *State) applyAlive(is []string) {
 }
 
 // unusualMembers returns, by node name, a Member for each node that the event e lists in Readiness, Silent, Unattended,
-// Forwarding, Unreachable, Switchless or Left. It does not set Member.Alive.
+// Forwarding, Unreachable, Switchless, Left or Older. It does not set Member.Alive.
 func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	members := map[string]Member{}
 	for node, readiness := range e.Readiness {
@@ -133,6 +98,7 @@ func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	mark(e.Unreachable, func(m *Member) { m.Unreachable = true })
 	mark(e.Switchless, func(m *Member) { m.Switchless = true })
 	mark(e.Left, func(m *Member) { m.Left = true })
+	mark(e.Older, func(m *Member) { m.Older = true })
 	return members
 }
 

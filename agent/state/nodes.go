@@ -109,12 +109,10 @@ func announcesRemoval(t corev1.Taint) bool {
 }
 
 // IsCordoned reports whether Egress IPs should move away from the named node, because the node is cordoned, is about to
-// be removed by an autoscaler, or is shutting down. Each of the last two reasons is ignored while the cluster may have
-// agents of a release that does not know that reason. Those agents expect all others to choose the same node for an
-// address.
+// be removed by an autoscaler, or is shutting down.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
-	return t.Cordoned || (t.Doomed && !v.Gossip().WithoutClaims) || (t.ShuttingDown && !v.Gossip().WithoutGrades)
+	return t.Cordoned || t.Doomed || t.ShuttingDown
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
@@ -311,7 +309,7 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 // Spokesman elects the one live node that writes the Events and status of the named object, or returns "" if no node is
 // known to be alive. Use it for objects that belong to no particular node. All agents that see the same gossip members
 // elect the same node.
-func (v *View) Spokesman(name string) string { return ElectReporter(name, v.Members().Alive) }
+func (v *View) Spokesman(name string) string { return ElectReporter(name, v.Alive()) }
 
 // ElectReporter picks one of the given nodes for the named object: the node with the highest Weight. It returns "" if
 // there are no nodes. Agents use it to agree on which of them reports on the object.

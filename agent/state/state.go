@@ -93,7 +93,7 @@ type State struct {
 	// Handover is nil if the agent was started without one of the HandoverSeams.
 	Handover *HandoverSeams
 
-	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without agent.Seams.Claim.
+	// Claim publishes this node's claims on Egress IPs.
 	Claim func([]boundary.Claim)
 
 	// PacketOut is nil if the agent was started without agent.Seams.PacketOut.
@@ -185,7 +185,8 @@ func New(cfg *config.Config) *State {
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
 		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table,
 		features: reads.NewValue(g, &datapath.Features{}),
-		members:  reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
+		aliveList: reads.NewValue(g, new([]string)),
+		local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
 		StrictPods: s.StrictPods.Table, unusualMembers: s.unusualMembers.Table,
 		gossip: reads.NewValue(g, &GossipState{}),
 		stale:  reads.NewValue(g, new(bool)),

@@ -96,9 +96,8 @@ func (c *cluster) pendingGossip(reports map[string]shell.Report) error {
 			if _, isListed := r.NotReady[other]; isListed && o.Readiness == boundary.Ready {
 				return fmt.Errorf("node %s: it does not know yet that %s is ready", name, other)
 			}
-			// After a partition or packet loss, a message may be lost until the next exchange of the whole state. An
-			// agent of an earlier release does not report its claims.
-			if c.hadNetworkFault() || r.Claims == nil || o.Claims == nil {
+			// After a partition or packet loss, a message may be lost until the next exchange of the whole state.
+			if c.hadNetworkFault() {
 				continue
 			}
 			if r.NotReady[other] != o.Readiness {

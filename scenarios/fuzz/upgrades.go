@@ -29,8 +29,7 @@ func (g *generator) addGossipIncidents() {
 	}
 }
 
-// addUpgrade rolls all agents back to an earlier protocol level, and then upgrades them again. Each rollout goes node
-// by node, and faults happen while the levels are mixed.
+// addUpgrade replaces all agents, node by node. A fault happens in the middle of the rollout.
 func (g *generator) addUpgrade() {
 	g.useNamespace(episodeNS)
 	firstSimOnly := len(g.lines)
@@ -38,12 +37,7 @@ func (g *generator) addUpgrade() {
 	g.tempObject("Service", episodeNS+"/upgraded", "annotations: {service.antrea.io/external-ip-pool: stage}",
 		"spec: {type: LoadBalancer, selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
 	u.probeAll()
-	level := pick(g, "4", "4", "3", "2")
-	if level == "2" && g.usesSeveralPools {
-		level = "3" // At level 2, no node holds the addresses of an Egress whose pools have no node in common.
-	}
-	u.rollOut("protocol %s " + level)
-	u.rollOut("agent %s restart")
+	u.rollOut()
 	g.endEpisode()
 	for i := firstSimOnly; i < len(g.lines); i++ {
 		g.lines[i].Only = []string{"sim"}
@@ -53,15 +47,15 @@ func (g *generator) addUpgrade() {
 // upgradeEpisode generates the steps of addUpgrade.
 type upgradeEpisode struct{ failoverEpisode }
 
-// rollOut replaces each agent by the step with the given format, which takes the name of the node.
-func (u upgradeEpisode) rollOut(replace string) {
+// rollOut restarts each agent.
+func (u upgradeEpisode) rollOut() {
 	faultAfter := u.rng.IntN(len(u.order) - 1)
 	for i, node := range u.order {
 		if u.chance(30) { // The new image takes a while to arrive.
 			u.add("agent %s kill", node)
 			u.add("advance %s", pick(u.generator, "300ms", "5s"))
 		}
-		u.add(replace, node)
+		u.add("agent %s restart", node)
 		u.add("settle")
 		if i == faultAfter {
 			u.addFault()

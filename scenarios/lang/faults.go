@@ -25,20 +25,17 @@ func (s Agent) syntax(x *syntax) Step {
 	return s
 }
 
-// Protocol is the step that restarts the agent of a node with the protocol level of an earlier release. The agent keeps
-// that level until its next restart.
+// Protocol is a retired step. It restarts the agent of a node, and ignores Level.
 type Protocol struct {
 	// Node is the node whose agent restarts, or AllNodes.
-	Node NodeRef
-	// Level is the version of the gossip protocol that the agent uses: "2" for release 0.3, "3" for 0.4, or "4" for
-	// 0.5.
+	Node  NodeRef
 	Level string
 }
 
 func (s Protocol) String() string { return text(s) }
 
 func (s Protocol) syntax(x *syntax) Step {
-	x.command("protocol", "restarts the agent with the protocol level of an earlier release, until its next restart")
+	x.command("protocol", "is retired, and only restarts the agent")
 	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Level, "2", "3", "4"))
 	return s
 }

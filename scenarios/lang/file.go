@@ -70,9 +70,6 @@ func (t Template) String() string { return t.tokens.String() }
 
 func (t Template) syntax(*syntax) Step { return t }
 
-// Equal reports whether two templates have the same text. The package go-cmp calls it.
-func (t Template) Equal(o Template) bool { return t.String() == o.String() }
-
 // Backends returns the backends that the file is limited to, nil if it runs everywhere.
 func (f *File) Backends() []string {
 	for i := range f.Lines {

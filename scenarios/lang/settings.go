@@ -124,13 +124,15 @@ func servicesOrIPs(name, value string, v *[]string) part {
 	}
 }
 
-// RetiredNotes returns a note for each retired setting in the step that asks for another behaviour than the present
-// one.
+// RetiredNotes returns a note if the step is retired, or for each retired setting in it that asks for another behaviour
+// than the present one.
 func RetiredNotes(step Step) []string {
 	var list []Setting
 	switch s := step.(type) {
 	case Option:
 		list = s.Settings
+	case Protocol:
+		return []string{"protocol is retired, so the agent only restarts: all agents use one gossip protocol"}
 	case NodeSetting:
 		list = []Setting{{Key: s.Name, Value: strconv.FormatBool(s.State == "on")}}
 	}

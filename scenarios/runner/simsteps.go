@@ -49,9 +49,7 @@ var simulatorSteps = NewSteps(
 	}),
 
 	Does(func(s simulator, t lang.Agent) error { return s.AgentOp(s.node(t.Node.Name), t.Op) }),
-	Does(func(s simulator, t lang.Protocol) error {
-		return s.World.RestartAtLevel(s.node(t.Node.Name), t.Level)
-	}),
+	Does(func(s simulator, t lang.Protocol) error { return s.AgentOp(s.node(t.Node.Name), "restart") }),
 	Does(func(s simulator, t lang.Encryption) error { return s.SetEncryption(s.node(t.Node.Name), t.Mode) }),
 	Does(func(s simulator, t lang.NodeSetting) error {
 		s.node(t.Node.Name).SwitchSetting(t.Name, t.State == "on")

@@ -14,7 +14,6 @@ type agent struct {
 	node    string
 	// serial distinguishes this process from the node's earlier and later ones.
 	serial int
-	level  membership.Level
 	gossip *membership.Gossip
 	// list is the agent's memberlist, by node ID. It may be shorter than Members.names.
 	list []entry

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/membership"
 )
 
 // rumour is a list of claims that is spreading. Each agent passes on the claims that are new to it, so without a record
@@ -20,11 +19,11 @@ type rumour struct {
 
 // broadcast starts to spread the given claims.
 func (a *agent) broadcast(claims []boundary.Claim) {
-	if len(claims) == 0 || !a.level.HasClaims() {
+	if len(claims) == 0 {
 		return
 	}
 	a.spread(&rumour{
-		claims:     a.encode(claims),
+		claims:     claims,
 		recipients: map[*agent]bool{a: true},
 		starts:     a.members.starts,
 		numAgents:  a.members.numAgents,
@@ -53,51 +52,20 @@ func (a *agent) spread(r *rumour) {
 
 // receive passes the claims of a rumour to the agent's Gossip, and spreads those that the Gossip wants to pass on.
 func (a *agent) receive(r *rumour) {
-	if !a.level.HasClaims() {
-		return
-	}
 	a.start(a.gossip.TakeOutput()) // so that the next output is only about this rumour
 	a.gossip.ReceiveClaims(a.members.time(), r.claims)
 	output := a.gossip.TakeOutput()
-	if slices.Equal(a.encode(output.Broadcast), r.claims) {
+	if slices.Equal(output.Broadcast, r.claims) {
 		output.Broadcast = nil
 		a.spread(r)
 	}
 	a.start(output)
 }
 
-// encode returns the claims as the agent's release sends them.
-func (a *agent) encode(claims []boundary.Claim) []boundary.Claim {
-	if !a.level.HasClaims() {
-		return nil
-	}
-	if a.level != membership.LevelGradeless {
-		return claims
-	}
-	claims = slices.Clone(claims)
-	for i := range claims {
-		claims[i].Grade = 0
-		claims[i].Revision = 0
-	}
-	return claims
-}
-
 // exchangeState gives each of the two agents the other's claims and silent nodes.
 func (a *agent) exchangeState(other *agent) {
-	ours := a.localState()
-	a.mergeState(other.localState())
-	other.mergeState(ours)
-}
-
-func (a *agent) localState() membership.State {
-	state := a.gossip.LocalState(a.members.time())
-	state.Claims = a.encode(state.Claims)
-	return state
-}
-
-func (a *agent) mergeState(state membership.State) {
-	if !a.level.HasClaims() {
-		state.Claims = nil
-	}
-	a.gossip.MergeState(a.members.time(), state)
+	now := a.members.time()
+	ours := a.gossip.LocalState(now)
+	a.gossip.MergeState(now, other.gossip.LocalState(now))
+	other.gossip.MergeState(now, ours)
 }

@@ -61,9 +61,6 @@ type Config struct {
 	HasWitnesses func(node string) (hasRouter, hasServer bool)
 	// Random returns a number from 0 to n-1, and decides the order of messages. If it is nil, a fixed sequence is used.
 	Random func(n int) int
-	// Level returns the protocol level of the agent that starts on a node, such as "4". If Level is nil or returns "",
-	// the agent has the level of this release.
-	Level func(node string) string
 }
 
 const (
@@ -104,7 +101,8 @@ func New(c Config) *Members {
 	return &Members{Config: c, ids: map[string]nodeID{}}
 }
 
-// Start is like Start, with r as the agent's initial readiness.
+// Start adds the agent of the named node, with the readiness r. The agent knows no other members until SetPeers is
+// called.
 func (m *Members) Start(node string, r boundary.Readiness) {
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(node))
@@ -119,16 +117,12 @@ func (m *Members) Start(node string, r boundary.Readiness) {
 	if cfg.Rejoin <= 0 {
 		cfg.Rejoin = time.Minute
 	}
-	if m.Level != nil {
-		cfg.Level = membership.Level(m.Level(node))
-	}
 	m.starts++
 	a := &agent{
 		members: m,
 		id:      m.idOf(node),
 		node:    node,
 		serial:  m.starts,
-		level:   cfg.Level,
 		gossip:  membership.NewGossip(m.time(), cfg),
 	}
 	if m.agents[a.id] == nil {

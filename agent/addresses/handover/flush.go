@@ -106,9 +106,6 @@ func (h *Handovers) sendFlushRequests() {
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
-		if h.view.Gossip().WithoutClaims { // Agents older than 0.5 never reply.
-			delete(h.flushRequests, x)
-		}
 		m := messages[holder]
 		c := boundary.EgressConnection{Pod: netip.AddrPortFrom(x.Pod, 0), As: netip.AddrPortFrom(x.As, 0)}
 		if f.withTCP {

@@ -47,7 +47,7 @@ type sentReply struct {
 }
 
 // partSize is the number of connections at which a reply is split into several messages, because the receiver must get
-// each message within 2 s. Replies to older agents, whose requests have Attempt 0, are not split.
+// each message within 2 s.
 const partSize = 8192
 
 // replyRetention is how long this node remembers its replies for one handover of Egress IPs. By then the handover has
@@ -139,7 +139,7 @@ func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.E
 	parts := slices.Collect(slices.Chunk(list, partSize))
 	resendDelay := requestRetryInterval/2 + time.Duration(len(list)/partSize)*requestRetryInterval/4
 	a.sent = &sentReply{list, h.env.Clock.Now().Add(resendDelay)}
-	if to.Attempt == 0 || len(parts) == 0 {
+	if len(parts) == 0 {
 		parts = [][]boundary.EgressConnection{list}
 	}
 	for i, part := range parts {

@@ -93,9 +93,8 @@ func New(env *concern.Env, addresses Addresses, pipeline func() *pipeline.Node) 
 //   - The agent was given the functions that a handover needs, such as access to conntrack (state.HandoverSeams).
 //   - Open vSwitch uses the kernel datapath.
 //   - This node has a tunnel.
-//   - All live agents are known to support handovers, as they do from version 0.4 (see MembersEvent.HashOnly).
 func (h *Handovers) Possible() bool {
-	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Gossip().HashOnly
+	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel()
 }
 
 // Phase returns the current step in the handover of the Egress IP ip to this node, or None if there is no such

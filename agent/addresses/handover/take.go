@@ -176,7 +176,7 @@ func (h *Handovers) Advance() {
 			h.sendRequest(m, boundary.AskAll, m.from)
 		case slices.ContainsFunc(m.ips, func(ip netip.Addr) bool { return !h.addresses.IsUp(ip) }):
 		case m.phase == Recovering:
-			h.sendRequest(m, boundary.AskPods, h.view.Members().Alive...)
+			h.sendRequest(m, boundary.AskPods, h.view.Alive()...)
 		default:
 			r.requested = true
 			h.env.Clock.AfterFunc(announceDelay, boundary.Work, func() {
@@ -213,7 +213,7 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
 		parts := m.round.awaited[answer.From]
 		isAwaited := parts != nil && !parts[answer.Part]
-		isCurrent := answer.Attempt == 0 || answer.Attempt >= m.round.firstAttempt
+		isCurrent := answer.Attempt >= m.round.firstAttempt
 		return m.id == answer.ID && isAwaited && isCurrent
 	})
 	if i < 0 {

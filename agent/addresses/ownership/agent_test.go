@@ -15,7 +15,6 @@ func (m *model) situation(w *world, me nodeID) Situation {
 		Alone:               n.isAlone(me),
 		Claimant:            m.describe(n, me, n.claim.claimant()),
 		Claimed:             n.claim.grade,
-		Ungraded:            n.claim.claimant() == noNode,
 		ClaimantWasEligible: n.sawClaimantLeave,
 		Overwritten:         n.wasInStatus && n.cache.status != noNode && n.cache.status != me,
 		Status:              m.describe(n, me, n.cache.status),

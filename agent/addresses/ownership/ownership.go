@@ -69,11 +69,9 @@ type Situation struct {
 	// Alone is set if this node hears no other agent, although several may be running.
 	Alone bool
 
-	// Claimant is the node with the winning claim, and Claimed is the grade in that claim. Ungraded is set if the claim
-	// has no grade, because an agent of version 0.5 has made it or passed it on.
+	// Claimant is the node with the winning claim, and Claimed is the grade in that claim.
 	Claimant Named
 	Claimed  boundary.Grade
-	Ungraded bool
 	// ClaimantWasEligible is set if this node has seen the claimant with a better grade than barred in the present
 	// term.
 	ClaimantWasEligible bool
@@ -81,10 +79,6 @@ type Situation struct {
 	Status Named
 	// Overwritten is set if Status has just replaced this node as the holder in the status.
 	Overwritten bool
-	// Yielding is set if this node holds the address and expects another node to take it by the schedule of earlier
-	// releases, whose agents may send no claim. It must not be set otherwise: two holders could each yield to the
-	// other, one because of the status and one because of a claim.
-	Yielding bool
 }
 
 // Action is what Decide tells this node to do with an Egress IP or load-balancer IP, such as to take it.
@@ -191,8 +185,7 @@ func (s Situation) holder() Named {
 // the grade in the claim, because a ready node is trusted to grade itself. Otherwise a candidate whose watches hang
 // unnoticed would take the address again and again.
 //
-// Unless this node is stale, its own assessment of another node counts in three cases:
-//   - The claim has no grade.
+// Unless this node is stale, its own assessment of another node counts in two cases:
 //   - This node has seen the claimant become barred. The claimant would say so later, or never if it has just died. A
 //     node whose watches hang sees no change, so this case cannot repeat.
 //   - The claimant is not Heard, and the assessment is worse than both the claim and GradeReady. This node's Bid
@@ -201,7 +194,7 @@ func (s Situation) claimantGrade() boundary.Grade {
 	switch {
 	case s.Claimant.Contact == Self, s.isStale():
 		return s.Claimed
-	case s.Ungraded, s.ClaimantWasEligible && s.Claimant.Grade == boundary.GradeBarred:
+	case s.ClaimantWasEligible && s.Claimant.Grade == boundary.GradeBarred:
 		return s.Claimant.Grade
 	case s.Claimant.Contact == Heard, s.Claimant.Grade <= boundary.GradeReady, s.Bid() > boundary.GradeUnsure:
 		return s.Claimed
@@ -222,7 +215,7 @@ func (s Situation) asHolder(holder Named) Action {
 		return Await
 	case hasRival && (s.Alone || !s.beats(holder)):
 		return Drop // A node that beats the rival claims again instead, because it would take the address back.
-	case holder.Contact != Self, s.Claimed != s.HolderGrade(), s.Ungraded:
+	case holder.Contact != Self, s.Claimed != s.HolderGrade():
 		return Claim
 	case s.Grade == boundary.GradeBarred:
 		return DropLater
@@ -231,14 +224,12 @@ func (s Situation) asHolder(holder Named) Action {
 }
 
 // isReplacedInStatus reports whether this node must drop the address because another node has replaced it in the API
-// status, without a claim. The status is believed only if no claim may follow: the other node is Silent, or it is an
-// expected successor that may run an earlier release (see Yielding).
+// status, without a claim. The status is believed only if no claim may follow: the other node must be Silent.
 func (s Situation) isReplacedInStatus() bool {
 	if s.Status.Node == s.Claimant.Node {
 		return false // The claim has arrived, and decides.
 	}
-	isRunning := s.Status.Contact == Heard || s.Status.Contact == Lagging
-	return s.Overwritten && (s.Status.Contact == Silent || (s.Yielding && isRunning))
+	return s.Overwritten && s.Status.Contact == Silent
 }
 
 // mayTake reports whether this node, which does not hold the address, should take it. The argument holder is the result

@@ -40,16 +40,11 @@ func TestDecide(t *testing.T) {
 		{"a lone holder never outbids", Situation{Holds: true, Claimant: silent, Claimed: barred, Alone: true}, Drop},
 		{"a holder outbids a dead node", Situation{Holds: true, Claimant: gone}, Claim},
 		{"a holder publishes a new grade", Situation{Holds: true, Claimant: self, Grade: cordoned}, Claim},
-		{"a holder restores a stripped grade", Situation{Holds: true, Claimant: self, Ungraded: true}, Claim},
 		{"a barred holder waits", Situation{Holds: true, Claimant: self, Grade: barred, Claimed: barred}, DropLater},
 		{"an isolated holder does nothing", Situation{Holds: true, Claimant: gone, Isolated: true}, None},
 		{
 			"a holder yields to a silent node that overwrites the status",
 			Situation{Holds: true, Claimant: self, Status: silent, Overwritten: true}, Drop,
-		},
-		{
-			"a holder yields to a scheduled successor that overwrites the status",
-			Situation{Holds: true, Claimant: self, Status: peer, Overwritten: true, Yielding: true}, Drop,
 		},
 		{
 			"a holder waits for the claim of any other node that overwrites the status",
@@ -82,7 +77,6 @@ func TestDecide(t *testing.T) {
 		{"a ready holder grades itself", Situation{Claimant: barredPeer}, None},
 		{"candidates grade a lagging holder", Situation{Claimant: barredLagging}, Take},
 		{"a stale candidate grades no holder", Situation{Claimant: barredLagging, API: Failing}, None},
-		{"candidates grade a holder whose claim has no grade", Situation{Claimant: barredPeer, Ungraded: true}, Take},
 
 		{"a holder publishes a lasting fault", Situation{Holds: true, Claimant: self, API: Failed}, Claim},
 		{"a holder does not publish a new fault", Situation{Holds: true, Claimant: self, Path: Failing}, None},

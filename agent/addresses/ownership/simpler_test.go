@@ -124,14 +124,6 @@ func TestSimplerRulesFail(t *testing.T) {
 		},
 		violates: noNeedlessTimeout,
 	}, {
-		name: "a holder that expects a successor yields to the status",
-		model: model{
-			decide:     assuming(func(s *Situation) { s.Yielding = s.Grade > boundary.GradeReady }),
-			fastStatus: true,
-			maxEvents:  2,
-		},
-		violates: plannedMoveNoGap,
-	}, {
 		name: "a holder drops the address just as its gossip returns",
 		model: model{
 			decide:    assuming(func(s *Situation) { s.Unable = s.Unable || s.Alone }),

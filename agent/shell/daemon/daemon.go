@@ -234,7 +234,10 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	seams.KubeProxy = n.kernel.KubeProxy()
 	seams.WatchRouter = n.routerWatcher(ctx)
 	seams.ScanConntrack = n.scanConntrack
-	if gossip, ok := n.members.(*shell.Members); ok {
+	switch gossip := n.members.(type) {
+	case *singleNodeMembers:
+		seams.Claim = gossip.Claim
+	case *shell.Members:
 		seams.SetReadiness = gossip.SetReadiness
 		seams.SendHandover = gossip.SendHandover
 		seams.Connections = n.kernel

@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/membership"
 	"towtank/agent/shell"
 )
 
@@ -38,11 +39,8 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	q := n.q
 	handle := n.handle
 	if o.GossipPort == 0 {
-		return singleNodeMembers(func() {
-			q.Post(func() {
-				handle(boundary.MembersEvent{Alive: []string{o.Node}, Joined: true})
-			})
-		}), func() {}, nil
+		post := func(e boundary.MembersEvent) { q.Post(func() { handle(e) }) }
+		return &singleNodeMembers{node: o.Node, post: post}, func() {}, nil
 	}
 	addr, ok := cfg.Transport(false)
 	if !ok {
@@ -60,13 +58,27 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	return list, func() { list.Close() }, nil
 }
 
-// singleNodeMembers implements boundary.Members when gossip is disabled. It is a function that posts a MembersEvent in
-// which only this node is alive, and SetPeers calls it.
-type singleNodeMembers func()
+// singleNodeMembers implements boundary.Members when gossip is disabled. Only this node is alive, and only its own
+// claims exist.
+type singleNodeMembers struct {
+	node   string
+	claims membership.Claims
+	post   func(boundary.MembersEvent)
+}
 
-func (postEvent singleNodeMembers) SetPeers(map[string]netip.Addr) { postEvent() }
+func (m *singleNodeMembers) SetPeers(map[string]netip.Addr) { m.report() }
 
-func (singleNodeMembers) Leave() {}
+func (*singleNodeMembers) Leave() {}
+
+// Claim implements agent.Seams.Claim.
+func (m *singleNodeMembers) Claim(claims []boundary.Claim) {
+	m.claims.Own(claims, time.Now())
+	m.report()
+}
+
+func (m *singleNodeMembers) report() {
+	m.post(boundary.MembersEvent{Alive: []string{m.node}, Joined: true, Claims: m.claims.All()})
+}
 
 // leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second

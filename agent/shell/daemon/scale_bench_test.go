@@ -27,6 +27,7 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/boundary"
+	"towtank/agent/membership"
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/sim/kube"
@@ -207,10 +208,10 @@ func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// levelDelegate is a memberlist.Delegate that advertises protocol level 2.
+// levelDelegate is a memberlist.Delegate that advertises a ready agent.
 type levelDelegate struct{}
 
-func (levelDelegate) NodeMeta(int) []byte             { return []byte("2") }
+func (levelDelegate) NodeMeta(int) []byte             { return []byte(membership.MetadataOf(boundary.Ready)) }
 func (levelDelegate) NotifyMsg([]byte)                {}
 func (levelDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (levelDelegate) LocalState(bool) []byte          { return nil }

@@ -171,10 +171,7 @@ func (e timeoutError) Error() string {
 // snapshot returns the output of "towtank-agent node --json" on a node, which is the JSON of a snapshot.Node.
 func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	data, err := s.runOnNode(ctx, node, "towtank-agent", "node", "--json")
-	switch {
-	case err != nil && strings.Contains(err.Error(), "unknown flag: --json"):
-		err = errors.New("its agent is of release 0.1, which cannot tell what is on a node")
-	case err == nil && !json.Valid(data):
+	if err == nil && !json.Valid(data) {
 		err = errors.New("the answer of its agent is cut off")
 	}
 	return data, err

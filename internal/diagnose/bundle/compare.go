@@ -163,7 +163,7 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	maps.DeleteFunc(objects.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
 	ops, err := dryrun.Restart(dryrun.Node{
 		Config: &cfg, Features: n.Features, Now: func() time.Time { return time.Time{} }, Switch: n.onSwitch,
-		Host: n.onHost, Facts: n.Facts, Objects: objects, Members: n.members(),
+		Host: n.onHost, Facts: n.Facts, Objects: objects, Members: n.Members,
 	})
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -75,8 +74,6 @@ func (a *observedCluster) Pages(ctx context.Context, node string, q flowrecord.Q
 		return fmt.Errorf("%w: %w", observe.ErrForbidden, err)
 	case errors.Is(err, context.DeadlineExceeded):
 		err = timeoutError{a.NodeTimeout}
-	case strings.Contains(err.Error(), "unknown flag"), strings.Contains(err.Error(), "unknown command"):
-		err = errors.New("its agent is of release 0.2 or earlier, which records no connections")
 	}
 	return err
 }

@@ -2,15 +2,11 @@ package check
 
 import (
 	"context"
-	"fmt"
-	"regexp"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-
-	"towtank/agent/apis/crd/v1beta1"
 )
 
 // retiredAdvice lists the retired settings in the agents' ConfigMap that ask for another behaviour than the present
@@ -37,24 +33,10 @@ func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Chec
 	return out
 }
 
-// withoutDestinations matches the container images of Towtank 0.1 to 0.3. Those releases ignore the field spec.to of an
-// Egress.
-var withoutDestinations = regexp.MustCompile(`:v?0\.[123](\D|$)`)
-
 func (f *clusterState) egressAdvice(definition *unstructured.Unstructured) (out []string) {
 	if definition != nil && !definesDestinations(definition) {
 		out = append(out, "the installed definition of Egress lacks spec.to, so the API server drops that field; "+
 			"apply deploy/crds.yaml")
-	}
-	old := 0
-	for _, pod := range f.agents {
-		if withoutDestinations.MatchString(pod.Spec.Containers[0].Image) {
-			old++
-		}
-	}
-	if i := slices.IndexFunc(f.egress, func(e v1beta1.Egress) bool { return len(e.Spec.To) > 0 }); i >= 0 && old > 0 {
-		out = append(out, fmt.Sprintf("%d of %d agents are older than 0.4.0, and apply Egress %s to all destinations "+
-			"despite its spec.to; finish the upgrade", old, len(f.agents), f.egress[i].Name))
 	}
 	return out
 }

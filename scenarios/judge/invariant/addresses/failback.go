@@ -367,16 +367,6 @@ func (c *Owners) servicesChanged(e kube.Event, key string) {
 func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	switch e := ev.(type) {
 	case boundary.MembersEvent:
-		if e.HashOnly { // Agents before version 0.4 always fail back.
-			c.stable = false
-			c.owners = nil
-		}
-		if e.WithoutGrades { // Agents before version 0.6 do not know agentGrace, so all agents ignore it.
-			limit := c.world.Options().MemberTimeout - agentMargin
-			for _, t := range c.owners {
-				t.maxDowntime = min(t.maxDowntime, limit)
-			}
-		}
 		// An agent that stops with leaveOnStop gives its addresses up.
 		maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
 			return t.node == n && !slices.Contains(e.Alive, n.Name())

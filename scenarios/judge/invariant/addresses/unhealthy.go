@@ -44,9 +44,6 @@ func (l *Liveness) judgeRelease(
 	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
-	if holder.SeesOlderLevel() { // All agents then place addresses by the rules of that release.
-		return invariant.NotJudged(invariant.NoExpectation)
-	}
 	var lost string
 	switch {
 	case history.HasLost(holder, way):
