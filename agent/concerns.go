@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"towtank/agent/addresses"
 	"towtank/agent/concern"
 	"towtank/agent/egress"
 	"towtank/agent/nodes"
@@ -9,10 +10,10 @@ import (
 	"towtank/agent/services"
 )
 
-// newConcerns creates the parts of the agent that handle nodes, Pods, Services, Egress and policies. They are returned
-// in the order in which they receive events.
+// newConcerns creates the parts of the agent that handle nodes, Pods, Services, addresses, Egress and policies.
+// They are returned in the order in which they receive events.
 func newConcerns(env *concern.Env) []*concern.Concern {
-	return []*concern.Concern{
-		nodes.New(env), pods.New(env).Concern, services.New(env).Concern, egress.New(env).Concern, policies.New(env),
-	}
+	concerns := []*concern.Concern{nodes.New(env), pods.New(env).Concern, services.New(env).Concern}
+	held := addresses.New(env)
+	return append(concerns, held.Concern, egress.New(env, held), policies.New(env))
 }

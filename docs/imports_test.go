@@ -18,7 +18,9 @@ var layers = []string{
 }
 
 // concerns share state only through the tables and the Store.
-var concerns = []string{"agent/egress", "agent/nodes", "agent/pods", "agent/policies", "agent/services"}
+var concerns = []string{
+	"agent/addresses", "agent/egress", "agent/nodes", "agent/pods", "agent/policies", "agent/services",
+}
 
 // layerOf returns the index of a package's layer, or -1 if it has none.
 func layerOf(pkg string) int {

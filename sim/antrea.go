@@ -12,7 +12,6 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
-	"towtank/sim/hostlocal"
 )
 
 // This file simulates a node on which Antrea's agent ran until now, to test a migration to Towtank. It takes the
@@ -324,7 +323,7 @@ func (w *World) leaveToAntrea(n *Node) error {
 			return err
 		}
 	}
-	n.ipam = hostlocal.New(n.podCIDRs) // Antrea records its allocations in separate files
+	n.ipam = newHostLocal(n.podCIDRs) // Antrea records its allocations in separate files
 	n.antrea = true
 	n.antreaPorts = map[string]bool{}
 	for _, p := range n.sw.Ports() {

@@ -82,24 +82,3 @@ func (n *Node) canonicalNames() *strings.Replacer {
 	return strings.NewReplacer(list...)
 }
 
-// Diff compares two sorted lists of lines. It returns each line that is only in oldLines with the prefix "- ", and each
-// line that is only in newLines with the prefix "+ ".
-func Diff(oldLines, newLines []string) []string {
-	var out []string
-	i := 0
-	j := 0
-	for i < len(oldLines) || j < len(newLines) {
-		switch {
-		case j == len(newLines) || (i < len(oldLines) && oldLines[i] < newLines[j]):
-			out = append(out, "- "+oldLines[i])
-			i++
-		case i == len(oldLines) || newLines[j] < oldLines[i]:
-			out = append(out, "+ "+newLines[j])
-			j++
-		default:
-			i++
-			j++
-		}
-	}
-	return out
-}

@@ -17,7 +17,6 @@ import (
 	"towtank/datapath/ovsdb"
 	"towtank/sim/effects"
 	"towtank/sim/host"
-	"towtank/sim/hostlocal"
 	"towtank/sim/kube"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
@@ -51,10 +50,10 @@ type Node struct {
 	sw         Switch
 	internal   []string // devices of internal ports, sorted
 	tunnels    *tunnels
-	ipam       *hostlocal.Store
+	ipam       *hostLocal
 	ipamFree   time.Time // when the lock of the address files is free
 	// networks holds the allocations of host-local as a delegated IPAM plugin, by CNI network name.
-	networks map[string]*hostlocal.Store
+	networks map[string]*hostLocal
 	agent    *proc
 	// controllers has the state machines of World.Controller, for tests that inspect them.
 	controllers []any
@@ -197,8 +196,8 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 		n.setTransport(cmp.Or(ips[i], nodeAddress(n.index, i == 1)))
 		n.podCIDRs = append(n.podCIDRs, cmp.Or(cidrs[i], cidr))
 	}
-	n.ipam = hostlocal.New(n.podCIDRs)
-	n.networks = map[string]*hostlocal.Store{}
+	n.ipam = newHostLocal(n.podCIDRs)
+	n.networks = map[string]*hostLocal{}
 	n.tunnels = newTunnels(n)
 	n.encryption.next = w.opts.Encryption
 	if len(w.nodeOrder) > 0 { // the setting may have changed since the cluster began

@@ -12,7 +12,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
-	"towtank/sim/hostlocal"
 )
 
 // parseNetworkConfig parses and validates the CNI network configuration conf as the real plugin does, and copies its
@@ -37,8 +36,7 @@ func (n *Node) parseNetworkConfig(
 			err = types.NewError(types.ErrInvalidNetworkConfig, "network configuration: deviceID: "+err.Error(), "")
 		}
 	}
-	var refused *types.Error
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*types.Error](err); ok {
 		return nil, &boundary.CNIError{Code: int(refused.Code), Msg: refused.Msg}
 	}
 	req.Network = cmp.Or(c.Name, req.Network)
@@ -106,7 +104,7 @@ func (p *ipamPlugin) call(n *Node, network string, req *boundary.CNIRequest, ver
 		}
 	case "host-local":
 		if n.networks[network] == nil {
-			n.networks[network] = hostlocal.New(p.subnets())
+			n.networks[network] = newHostLocal(p.subnets())
 		}
 		store := n.networks[network]
 		if verb == boundary.CNIDel {

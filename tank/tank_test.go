@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner"
@@ -71,7 +70,7 @@ func TestClient(t *testing.T) {
 	toWeb := k.Settle().Connection("default/client", "svc/default/web")
 	g.Expect(toWeb).To(tank.BeAnsweredBy("default/web-0:8080"))
 
-	d.Spec.Replicas = ptr.To[int32](0)
+	d.Spec.Replicas = new(int32(0))
 	_, err = deployments.Update(ctx, d, metav1.UpdateOptions{})
 	g.Expect(err).To(Satisfy(apierrors.IsConflict))
 	_, err = deployments.Patch(ctx, "web", types.MergePatchType, []byte("{\n\"spec\": {\"replicas\": 0}}"),

@@ -97,8 +97,11 @@ type ObjectEvent struct {
 
 // VersionOf returns the resourceVersion of the object as a number, or 0 if it is not numeric. Kubernetes allows
 // comparing resource versions numerically since 1.35.
-func VersionOf(o metav1.Object) uint64 {
-	v, err := strconv.ParseUint(o.GetResourceVersion(), 10, 64)
+func VersionOf(o metav1.Object) uint64 { return ParseVersion(o.GetResourceVersion()) }
+
+// ParseVersion returns a resourceVersion as a number, or 0 if it is none.
+func ParseVersion(resourceVersion string) uint64 {
+	v, err := strconv.ParseUint(resourceVersion, 10, 64)
 	if err != nil {
 		return 0
 	}

@@ -8,7 +8,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
-	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
 )
@@ -57,10 +57,10 @@ func everywhere(v6 bool) netip.Prefix {
 //
 // Normally an Egress applies if its selectors match the Pod. If the agent is configured to read EgressGroups, the
 // Egress applies once its group lists the Pod. Until then, the routes of a matching Egress drop the traffic.
-func (v *view) routesOf(pod string, v6 bool) (list routes) {
+func (e *egress) routesOf(pod string, v6 bool) (list routes) {
 	add := func(eg *v1beta1.Egress, how selection) {
-		x := exit{egress: eg.Name, ip: sourceFor(pod, v.nearestIPs.Get(eg.Name), v6), how: how}
-		if !x.ip.IsValid() && !v.awaitsAddress(eg) {
+		x := exit{egress: eg.Name, ip: sourceFor(pod, e.addresses.SourcesOf(eg.Name), v6), how: how}
+		if !x.ip.IsValid() && !e.awaitsAddress(eg) {
 			return
 		}
 		if !x.ip.IsValid() || how == awaited {
@@ -70,30 +70,30 @@ func (v *view) routesOf(pod string, v6 bool) (list routes) {
 		list = append(list, destinationsOf(eg, x, v6)...)
 	}
 	bySelector := selected
-	if v.Cfg.ByGroup() {
+	if e.Cfg.ByGroup() {
 		bySelector = awaited
-		for _, g := range v.GroupsOf.Get(pod) {
-			if eg := v.Egresses.Get(g.Name); eg != nil && eg.UID == g.Owner && v.Pods.Get(pod) {
+		for _, g := range e.GroupsOf.Get(pod) {
+			if eg := e.Egresses.Get(g.Name); eg != nil && eg.UID == g.Owner && e.Pods.Get(pod) {
 				add(eg, selected)
 			}
 		}
 	}
-	for _, s := range v.SelectedBy.Get(pod) {
+	for _, s := range e.SelectedBy.Get(pod) {
 		if s.Kind == boundary.KindEgress {
-			add(v.Egresses.Get(s.Name), bySelector)
+			add(e.Egresses.Get(s.Name), bySelector)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b route) int {
-		return cmp.Or(b.to.Bits()-a.to.Bits(), compareAge(v.Egresses.Get(a.egress), v.Egresses.Get(b.egress)))
+		return cmp.Or(b.to.Bits()-a.to.Bits(), state.CompareAge(e.Egresses.Get(a.egress), e.Egresses.Get(b.egress)))
 	})
 	return list
 }
 
 // awaitsAddress reports whether strictEgress is on and the controller has not yet allocated all addresses of the
 // Egress. Pods for which the Egress has no address then have their outbound traffic dropped.
-func (v *view) awaitsAddress(eg *v1beta1.Egress) bool {
+func (e *egress) awaitsAddress(eg *v1beta1.Egress) bool {
 	missing := func(a v1beta1.EgressAddress) bool { return a.IP == "" }
-	return v.Cfg.StrictEgress && slices.ContainsFunc(eg.Spec.Addresses(), missing)
+	return e.Cfg.StrictEgress && slices.ContainsFunc(eg.Spec.Addresses(), missing)
 }
 
 // destinationsOf returns a route for each network of one IP family in the Egress's spec.to, or a default route if
@@ -159,9 +159,9 @@ func (list routes) partition(network netip.Prefix) routes {
 
 // exitsOf returns each distinct pair of Egress and source address that applies to some of the Pod's traffic, in both IP
 // families.
-func (v *view) exitsOf(pod string) (exits []exit) {
+func (e *egress) exitsOf(pod string) (exits []exit) {
 	for _, v6 := range []bool{false, true} {
-		for _, r := range v.routesOf(pod, v6).partition(everywhere(v6)) {
+		for _, r := range e.routesOf(pod, v6).partition(everywhere(v6)) {
 			if r.how != notSelected && !slices.Contains(exits, r.exit) {
 				exits = append(exits, r.exit)
 			}
@@ -170,37 +170,29 @@ func (v *view) exitsOf(pod string) (exits []exit) {
 	return exits
 }
 
-// decidingEgresses returns the names of the Egresses that decide a Pod's source addresses.
-func (v *view) decidingEgresses(pod string) (names []string) {
-	for _, x := range v.exitsOf(pod) {
-		names = append(names, x.egress)
-	}
-	return names
-}
-
 // renderLocal adds the flows that exempt traffic for this node's own addresses from Egresses. It omits the addresses
 // that the pipeline exempts anyway, and the pool addresses that the agent installed, which move between nodes. It also
 // adds the flows that apply Egresses to connections whose conntrack entries this node has lost. It adds nothing if no
 // Egress exists.
-func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Precedence) {
-	if v.Egresses.Len() == 0 {
+func (e *egress) renderLocal(l *pipeline.List, key string) (rank datapath.Precedence) {
+	if e.Egresses.Len() == 0 {
 		return rank
 	}
-	own := slices.DeleteFunc(reads.Keys(v.Addresses.Keyed, netip.Addr.Compare), func(a netip.Addr) bool {
-		transport, _ := v.Cfg.Transport(a.Is6())
-		return a == transport || !a.IsGlobalUnicast() || v.Cfg.IsPodAddress(a) || v.installed.Has(a)
+	own := slices.DeleteFunc(e.addresses.Unmanaged(), func(a netip.Addr) bool {
+		transport, _ := e.Cfg.Transport(a.Is6())
+		return a == transport || !a.IsGlobalUnicast() || e.Cfg.IsPodAddress(a)
 	})
-	v.pipeline().StayOnNode(l, unit.EgressLocal.Of(key), own)
-	v.pipeline().RepliesByEgress(l, unit.EgressLocal.Of(key))
+	e.pipeline().StayOnNode(l, unit.EgressLocal.Of(key), own)
+	e.pipeline().RepliesByEgress(l, unit.EgressLocal.Of(key))
 	return rank
 }
 
 // isExempt reports whether Egresses never apply to the given destination address. This is true of node addresses,
 // link-local addresses, the Service CIDRs and the configured ExceptCIDRs.
-func (v *view) isExempt(to netip.Addr) bool {
-	cfg := v.Cfg
+func (e *egress) isExempt(to netip.Addr) bool {
+	cfg := e.Cfg
 	in := func(p netip.Prefix) bool { return p.Contains(to) }
 	other := func(node string) bool { return node != cfg.NodeName }
-	return v.Addresses.Has(to) || to.IsLinkLocalUnicast() || slices.ContainsFunc(v.NodesAt.Get(to), other) ||
+	return e.addresses.IsOnNode(to) || to.IsLinkLocalUnicast() || slices.ContainsFunc(e.NodesAt.Get(to), other) ||
 		slices.ContainsFunc(cfg.ExceptCIDRs, in) || slices.ContainsFunc(cfg.ServiceCIDRs, in)
 }

@@ -1,239 +1,144 @@
-// Package egress gives selected Pods their source address for traffic that leaves the cluster. Its main units are the
-// Egress IPs that this node holds or should hold, and the Pods of this node. A holder is the node that has an Egress
-// IP. Start with New, which connects the parts, and with the diagram in README.md.
+// Package egress decides which Egress applies to each Pod of this node, and sends the Pod's traffic to the node that
+// holds the Egress IP. Package addresses chooses that node, and translates the source address there. Start with New.
 package egress
 
 import (
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"towtank/agent/addresses/handover"
-	"towtank/agent/boundary"
+	"towtank/agent/announce"
 	"towtank/agent/concern"
 	"towtank/agent/pipeline"
 	"towtank/agent/reads"
 	"towtank/agent/state"
 	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/datapath/host"
 	"towtank/datapath/openflow"
 )
 
-// Egress is the part of the agent that implements Egress objects. It decides which Egress IPs this node holds,
-// configures them, and directs the traffic of Pods to the holders.
-type Egress struct {
-	*concern.Concern
-	env         *concern.Env
-	view        *view
-	status      *statusUpdater
-	conflicts   *conflictTracker
-	owners      *owners
-	exits       *remoteExits
-	lastMembers boundary.MembersEvent
-	// adopted contains the addresses that had a packet mark when the agent started. Each has a unit at least until that
-	// unit is first realised.
-	adopted reads.Mutable[netip.Addr, bool]
-	// pods contains the Pods that have or had Egress objects on this node, until their sandboxes are gone.
-	pods map[string]bool
-	// cardTimers has the timer that ends the cardMemory of each lost subnet.
-	cardTimers map[datapath.LinkSubnet]boundary.Timer
-	// marksSeen is the value of Store.Answers when settleMarks last checked the freed marks.
-	marksSeen uint64
-	// proxiesSeen is the value of Store.Answers when followProxies last checked the proxy entries.
-	proxiesSeen uint64
+// Addresses says where the Egress IPs are. Package addresses implements it. The results come from tables, so a unit
+// that has used one is rendered again when it changes.
+type Addresses interface {
+	// SourcesOf returns the addresses of the named Egress that the Pods of this node use.
+	SourcesOf(egress string) []netip.Addr
+	// EgressIPs returns the sorted addresses of all Egresses.
+	EgressIPs() []netip.Addr
+	// IsLocal reports whether this node holds the Egress IP. MarkOf then returns its packet mark, or 0 if it has none.
+	IsLocal(ip netip.Addr) bool
+	MarkOf(ip netip.Addr) uint16
+	// AddMarkUser keeps a freed mark from being reused while an object of the unit has it, until RemoveMarkUser.
+	AddMarkUser(unit string)
+	RemoveMarkUser(unit string)
+	// LikelyHolder returns the node that most likely holds the Egress IP, or "".
+	LikelyHolder(ip netip.Addr) string
+	// TunnelNeighbour returns the object that resolves the MAC address of an Egress IP on another node.
+	TunnelNeighbour(ip netip.Addr) (n announce.TunnelNeighbour, isNeeded bool)
+
+	// IsOnNode reports whether this node has the address. Unmanaged returns, sorted, the addresses of this node that the
+	// agent has not added.
+	IsOnNode(ip netip.Addr) bool
+	Unmanaged() []netip.Addr
+
+	// LacksTunnels reports whether this node is known to reach no Egress IP on another node. ReportNoTunnel then records
+	// a warning Event for the first affected Pod of each Egress.
+	LacksTunnels() bool
+	ReportNoTunnel(pod, egress string, ip netip.Addr)
+
+	// Handovers returns the part that asks holders to flush connections.
+	Handovers() *handover.Handovers
 }
 
+// egress is the state of the concern.
+type egress struct {
+	*state.View
+	env       *concern.Env
+	addresses Addresses
+	pipeline  func() *pipeline.Node
+	exits     *remoteExits
+	// restoredFlows maps a Pod to the Egress flows that it had when the agent started, until the watches have delivered
+	// the Pod and its namespace.
+	restoredFlows reads.Mutable[string, []datapath.Object]
+}
 
-// New creates the part of the agent that implements Egress objects, and registers it with the agent's environment env.
-func New(env *concern.Env) *Egress {
-	g, v := env.Graph, newView(env)
-	e := &Egress{
-		env:       env,
-		view:      v,
-		conflicts: newConflictTracker(env, v.conflicts),
-		adopted:   reads.NewTable[netip.Addr, bool](g),
-		pods:      map[string]bool{},
-
-		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
+// New creates the part of the agent that applies Egresses to the Pods of this node.
+func New(env *concern.Env, addresses Addresses) *concern.Concern {
+	e := &egress{
+		View:          env.View,
+		env:           env,
+		addresses:     addresses,
+		pipeline:      concern.Pipeline(env),
+		restoredFlows: reads.NewTable[string, []datapath.Object](env.Graph),
 	}
-	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, rendered: map[string][][]podExit{},
-		forgotten: map[podFamily]bool{}}
-	// The order matters: each rule reads the tables that the earlier rules derive.
-	v.derivePools()
-	v.deriveHolders()
-	v.deriveUnknownClaims()
-	e.owners = newOwners(env, v)
-	v.deriveUsage(g)
-	e.deriveHeld()
-	e.status = newStatusUpdater(env, v)
-	e.owners.status = e.status
-	v.publishSubnets(env)
+	e.exits = &remoteExits{
+		egress:    e,
+		byPod:     map[string][]podExit{},
+		rendered:  map[string][][]podExit{},
+		forgotten: map[podFamily]bool{},
+	}
+	reads.Each(e.SandboxesOf, strings.Compare, e.reportNoTunnel)
 
-	e.Concern = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
-	e.Bind(unit.EgressIP, concern.Units[netip.Addr]{
-		Keys: concern.In(v.placedEgresses.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
-		Render: e.renderIP, Realised: e.realisedIP, Refused: e.refusedIP,
-		About: func(ip netip.Addr) []string { return objectsOf(v.placedEgresses.Get(ip)) },
-	})
-	e.Bind(unit.PodEgress, concern.Units[string]{
-		Keys: concern.In(v.SandboxesOf.Keyed), Needs: v.EgressSources(), Allocate: e.allocatePod, Render: v.renderPod,
+	c := concern.New(env, concern.Hooks{Restore: e.restore})
+	c.Bind(unit.PodEgress, concern.Units[string]{
+		Keys:     concern.In(e.SandboxesOf.Keyed),
+		Needs:    e.EgressSources(),
+		Allocate: e.allocatePod,
+		Render:   e.renderPod,
 		Realised: e.realisedPod,
-		About: func(pod string) []string {
-			return append([]string{"pod/" + pod}, objectsOf(v.decidingEgresses(pod))...)
-		},
+		About:    e.objectsOf,
 	})
-	e.Bind(unit.EgressLocal, concern.Units[string]{
-		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
+	c.Bind(unit.EgressLocal, concern.Units[string]{
+		Keys:   concern.Only(env),
+		Needs:  e.EgressSources(),
+		Render: e.renderLocal,
 	})
-	if env.Cfg.Encrypts() || env.Cfg.HasTunnel() {
-		e.Bind(unit.EgressHop, concern.Units[netip.Addr]{
-			Keys: concern.In(v.egressesByIP.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
-			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
-		})
-	}
-	e.bindVLANs()
-	return e
+	return c
 }
 
-// objectsOf converts Egress names to "egress/NAME", or to "service/KEY" for an Egress that represents a Service. The
-// result is sorted by name and has no duplicates.
-func objectsOf(names []string) (out []string) {
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		if isService(name) {
-			out = append(out, "service/"+name)
-		} else {
-			out = append(out, "egress/"+name)
-		}
+// objectsOf returns the Pod and the Egresses that decide its source addresses, each as kind/key.
+func (e *egress) objectsOf(pod string) []string {
+	var egresses []string
+	for _, x := range e.exitsOf(pod) {
+		egresses = append(egresses, "egress/"+x.egress)
 	}
-	return out
+	slices.Sort(egresses)
+	return append([]string{"pod/" + pod}, slices.Compact(egresses)...)
 }
 
-// restore recovers the state of the previous agent process from a dump of the node: packet marks, route tables,
-// installed addresses and the Egress flows of Pods.
-func (e *Egress) restore(dump []datapath.Object) {
-	e.adoptMarks(dump)
+// reportNoTunnel reports each Egress IP that the Pod cannot reach, because this node has no tunnels.
+func (e *egress) reportNoTunnel(pod string) {
+	if !e.addresses.LacksTunnels() || !e.SandboxesOf.Has(pod) {
+		return
+	}
+	for _, x := range e.exitsOf(pod) {
+		e.addresses.ReportNoTunnel(pod, x.egress, x.ip)
+	}
+}
+
+// restore recovers the Egress flows of Pods from a dump of the node.
+func (e *egress) restore(dump []datapath.Object) {
 	flows := map[uint64][]datapath.Object{}
 	isSwitchEmpty := true
 	for _, o := range dump {
-		switch t := o.(type) {
-		case host.Rule:
-			if m, ok := pipeline.MarkOf(t); ok && pipeline.IsSubnetTable(t.Table) {
-				if ip, ok := e.env.Marks.IP(m.Value); ok {
-					e.view.subnets.adopted[ip] = t.Table
-				}
+		if f, isFlow := o.(*openflow.Flow); isFlow {
+			isSwitchEmpty = isSwitchEmpty && f.Table() != pipeline.TableClassifier
+			if f.Cookie()>>56 == unit.PodEgress.Cookie {
+				flows[f.Cookie()] = append(flows[f.Cookie()], f)
 			}
-		case *openflow.Flow:
-			isSwitchEmpty = isSwitchEmpty && t.Table() != pipeline.TableClassifier
-			if t.Cookie()>>56 == unit.PodEgress.Cookie {
-				flows[t.Cookie()] = append(flows[t.Cookie()], t)
-			}
-		case host.Address:
-			e.view.noteFound(t.Prefix.Addr(), t.Link)
-			e.view.installed.Set(t.Prefix.Addr(), true)
-		case host.Neighbour:
-			e.view.restoreProxy(t)
 		}
 	}
-	for _, key := range reads.Keys(e.env.View.SandboxesOf.Keyed, strings.Compare) {
+	for _, key := range reads.Keys(e.SandboxesOf.Keyed, strings.Compare) {
 		name := unit.PodEgress.Of(key)
-		e.pods[key] = true
+		e.addresses.AddMarkUser(name)
 		if list := flows[unit.CookieOf(name)]; len(list) > 0 {
 			// Keep the existing flows until the Pod is known. If the switch restarts before then, they are reinstalled
 			// with the Pod's other flows.
 			e.env.Store.Set(name, datapath.Precedence{}, list)
-			e.view.restoredFlows.Set(key, list)
+			e.restoredFlows.Set(key, list)
 			e.exits.restore(key, list)
 		} else if isSwitchEmpty {
 			e.exits.forget(key)
 		}
 	}
-}
-
-func (e *Egress) advance() {
-	e.followProxies()
-	e.settleMarks()
-	e.view.handovers.Advance()
-	e.owners.flush()
-}
-
-func (e *Egress) event(ev any, _ runtime.Object) {
-	switch t := ev.(type) {
-	case boundary.MembersEvent:
-		e.membersChanged(t)
-	case boundary.Handover:
-		e.view.handovers.Receive(t)
-	case datapath.NetworksEvent:
-		e.networksChanged(t)
-	case datapath.DisconnectEvent:
-		e.view.health.observe(dependency{kind: switchDependency}, !t.Connected)
-	case datapath.AddressEvent:
-		if t.Link != ipvsLink {
-			e.addressChanged(t)
-		}
-	}
-}
-
-func (e *Egress) membersChanged(members boundary.MembersEvent) {
-	last := e.lastMembers
-	e.lastMembers = members
-	if !state.SameClaims(last.Claims, members.Claims) {
-		last.Claims = members.Claims
-		last.Missed = false
-		if reflect.DeepEqual(last, members) {
-			return
-		}
-	}
-	e.status.newEpoch()
-	e.owners.membersEpoch++
-	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
-	able := slices.DeleteFunc(slices.Clone(members.Alive),
-		func(n string) bool { return members.Readiness[n] == boundary.Unable })
-	e.conflicts.membersChanged(able, members)
-	if members.Isolated {
-		reads.Replace(e.view.foundAtStart, nil)
-	}
-}
-
-// addressChanged handles an address that appeared on this node or disappeared from it. It updates the records of which
-// addresses the agent installed, and which were present when the agent started. If an Egress uses the address, it also
-// lets this node overwrite the Egress statuses of other nodes once more (see statusUpdater.epoch).
-func (e *Egress) addressChanged(t datapath.AddressEvent) {
-	v := e.view
-	if t.Present && host.IsAntreaLink(t.Link) {
-		v.installed.Set(t.Addr, true) // It must move to a Towtank link before Antrea's link is removed.
-	}
-	if t.Present && !v.Synced(state.Addresses) {
-		v.noteFound(t.Addr, t.Link)
-	}
-	if !v.Addresses.Has(t.Addr) {
-		v.foundAtStart.Delete(t.Addr)
-		if !slices.ContainsFunc(e.env.Store.Objects(unit.EgressIP.Of(t.Addr)),
-			func(o datapath.Object) bool {
-				return o.Kind() == datapath.KindAddress || o.Kind() == datapath.KindNeighbour
-			}) {
-			v.installed.Delete(t.Addr)
-		}
-	}
-	if t.Present && v.isUnmanaged(t.Addr) {
-		v.refusals.counts.Delete(t.Addr)
-	}
-	if v.EgressesAt.Has(t.Addr) {
-		e.status.newEpoch()
-	}
-}
-
-// Holds reports whether this node still has an address that the agent installed, but that the node has given up or
-// expects another node to take. While the agent has input changes left to process, its decisions may be out of date, so
-// any installed address counts.
-func (e *Egress) Holds() bool {
-	v := e.view
-	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
-		isLeaving := v.phaseOf(ip) == standby || v.roles.Get(ip).expectsSuccessor
-		return v.Addresses.Has(ip) && (isLeaving || e.env.Graph.Due())
-	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"towtank/agent/addresses/handover"
 	"towtank/agent/pipeline"
-	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )
@@ -16,7 +15,7 @@ import (
 // or for some destinations. The holding node keeps the SNAT with which a connection started. It cannot know that the
 // Pod now has another Egress, or that another Pod has taken over the Pod's address.
 type remoteExits struct {
-	*view
+	*egress
 	byPod map[string][]podExit // by Pod, as last realised
 	// rendered has each set of exits that a Pod has been given since then. Their flows may have carried packets, even
 	// if they were replaced before the Pod's unit was realised.
@@ -109,7 +108,7 @@ func (r *remoteExits) update(pod string) {
 		if slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
 			continue
 		}
-		wasPending := r.handovers.CancelFlush(x.Exit)
+		wasPending := r.addresses.Handovers().CancelFlush(x.Exit)
 		hasExceptions := slices.ContainsFunc(now, func(y podExit) bool { return y.Pod == x.Pod && y.to.IsValid() })
 		if wasPending && hasExceptions { // the address may not have regained all the destinations that it lost
 			narrowed = append(narrowed, x.Exit)
@@ -117,10 +116,10 @@ func (r *remoteExits) update(pod string) {
 	}
 	for _, x := range narrowed {
 		podIsGone := !slices.Contains(addresses, x.Pod)
-		if r.isLocal(x.As) {
-			r.handovers.FlushedHere(x, podIsGone)
+		if r.addresses.IsLocal(x.As) {
+			r.addresses.Handovers().FlushedHere(x, podIsGone)
 		} else {
-			r.handovers.RequestFlush(x, podIsGone)
+			r.addresses.Handovers().RequestFlush(x, podIsGone)
 		}
 	}
 	for _, v6 := range []bool{false, true} {
@@ -166,18 +165,18 @@ func (r *remoteExits) forget(pod string) {
 // known yet, the holders of all other addresses are asked.
 func (r *remoteExits) flushOtherAddresses(exits []podExit, v6 bool) {
 	for _, x := range exits {
-		if !x.As.IsValid() || x.As.Is6() != v6 || r.isLocal(x.As) {
+		if !x.As.IsValid() || x.As.Is6() != v6 || r.addresses.IsLocal(x.As) {
 			continue
 		}
-		holder := r.likelyHolder(x.As)
-		for _, ip := range reads.Keys(r.users.Keyed, netip.Addr.Compare) {
+		holder := r.addresses.LikelyHolder(x.As)
+		for _, ip := range r.addresses.EgressIPs() {
 			other := handover.Exit{Pod: x.Pod, As: ip}
 			isInUse := slices.ContainsFunc(exits, func(used podExit) bool { return used.Exit == other })
-			if isInUse || ip.Is6() != v6 || !r.isUsedByEgress(ip) || r.isLocal(ip) {
+			if isInUse || ip.Is6() != v6 || r.addresses.IsLocal(ip) {
 				continue
 			}
-			if holder == "" || r.likelyHolder(ip) == holder {
-				r.handovers.RequestFlush(other, false)
+			if holder == "" || r.addresses.LikelyHolder(ip) == holder {
+				r.addresses.Handovers().RequestFlush(other, false)
 			}
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"towtank/agent/config"
-	"towtank/agent/pipeline/virtual"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/host"
@@ -89,9 +88,9 @@ func (n *Node) hasFormerTarget(e datapath.ConntrackEntry) bool {
 	if e.OrigDst == e.ReplySrc || !IsVirtual(target) {
 		return false
 	}
-	linkLocalForm := virtual.Target(target, false)
-	isOurs := linkLocalForm == nodePortVIP4 || virtual.StandIns.Contains(linkLocalForm)
-	return isOurs && target != virtual.Target(target, n.Cfg.HostRulesFirst)
+	linkLocalForm := VirtualTarget(target, false)
+	isOurs := linkLocalForm == nodePortVIP4 || VirtualStandIns.Contains(linkLocalForm)
+	return isOurs && target != VirtualTarget(target, n.Cfg.HostRulesFirst)
 }
 
 func (c sourceCheck) locate(a netip.Addr) location {

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/agent/pipeline/virtual"
 	"towtank/datapath/host"
 	"towtank/datapath/kubechains"
 )
@@ -53,7 +52,7 @@ func (n *Node) addForwardRules(l *List, podCIDR netip.Prefix) {
 	// with a virtual address that exists only between the bridge and the host.
 	sources := podSourceMatches(v6)
 	if n.Cfg.HostRulesFirst && !v6 {
-		sources = append(sources, "-s "+virtual.Reserved.String())
+		sources = append(sources, "-s "+VirtualReserved.String())
 	}
 	for _, src := range sources {
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
@@ -88,9 +87,9 @@ func (n *Node) acceptVirtualSources(l *List, v6 bool) {
 	targets := virtualNet(false)
 	switch {
 	case v6:
-		targets = virtual.Targets6
+		targets = virtualTargets6
 	case n.Cfg.HostRulesFirst:
-		targets = virtual.Reserved
+		targets = VirtualReserved
 	}
 	rule(l, v6, "filter", chainInput, bandOurs, replies, targets, gateway)
 	if n.Cfg.HostRulesFirst { // otherwise, chainForward accepts all packets from the bridge

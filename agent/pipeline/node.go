@@ -10,7 +10,6 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/agent/pipeline/virtual"
 	"towtank/agent/state"
 	"towtank/datapath/host"
 	"towtank/datapath/modes"
@@ -55,12 +54,12 @@ func NodePortVIP(v6 bool) netip.Addr {
 
 // nodePortTarget returns the form of NodePortVIP to which this node DNATs new connections.
 func (n *Node) nodePortTarget(v6 bool) netip.Addr {
-	return virtual.Target(NodePortVIP(v6), n.Cfg.HostRulesFirst)
+	return VirtualTarget(NodePortVIP(v6), n.Cfg.HostRulesFirst)
 }
 
 // routeVirtual adds the host's routes to the bridge for all forms of the virtual address a.
 func (n *Node) routeVirtual(l *List, a netip.Addr) {
-	for _, form := range virtual.Forms(a) {
+	for _, form := range VirtualForms(a) {
 		n.routeViaBridge(l, hostPrefix(form))
 	}
 }
@@ -90,8 +89,6 @@ type Node struct {
 	view         *state.View // nil if the Node was not created by Of
 
 }
-
-
 
 // Of returns a Node with the current configuration, OpenFlow port numbers and datapath features from the agent's
 // tables.

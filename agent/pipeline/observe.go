@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 
-	"towtank/agent/pipeline/virtual"
 	policy "towtank/agent/policies/rule"
 	of "towtank/datapath/openflow"
 )
@@ -216,7 +215,7 @@ func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 // IsVirtual reports whether the given address is in the network of virtual addresses that are used between the host and
 // the bridge, such as ServiceVIP.
 func IsVirtual(a netip.Addr) bool {
-	return virtualNet(a.Is6()).Contains(a) || virtual.Reserved.Contains(a)
+	return virtualNet(a.Is6()).Contains(a) || VirtualReserved.Contains(a)
 }
 
 // ReportMeters returns the IDs of the meters that limit the packet-ins for denied and for refused connections.

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/agent/pipeline/virtual"
 	of "towtank/datapath/openflow"
 )
 
@@ -192,7 +191,7 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
 		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {
-		for _, vip := range virtual.Forms(n.nodePortTarget(v6)) {
+		for _, vip := range VirtualForms(n.nodePortTarget(v6)) {
 			flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(vip)), regNodePort.Set(1))
 		}
 		// Egress traffic from the tunnel counts as an external client. It goes to the host first, and returns by the

@@ -1,120 +1,176 @@
-// Package policies is the part of the agent that handles NetworkPolicies and ClusterNetworkPolicies. It records warning
-// Events for policies that are not enforced or that use unsupported features. The enforcement itself is in
-// agent/policies/policy, which [New] starts.
+// Package policies enforces NetworkPolicies and ClusterNetworkPolicies. Start with New. All flows are derived from the
+// following tables, of which only the first row grows with the cluster:
+//
+//	policies of the API                        members: sandboxes, and Pods of other nodes
+//	   │ subjects.go: with a Pod here             │ members.go
+//	   ▼                                          ├──▶ owners: the members with an address
+//	compiled ──▶ numberedRule ──▶ selectors ──▶ selectedBy: the selectors that match a member
+//	   budget.go    │ rules.go                    │
+//	                ▼                             ▼
+//	   ruleClause: by selector, network and port ──▶ render.go: one flow for each match
+//
+// A subject is a Pod that a policy applies to. The policy flows are written to the switch all together or not at all;
+// see unit.Kind.Guard. scope.go and watches.go decide which Pods of other nodes the agent receives.
 package policies
 
 import (
-	"maps"
+	"net/netip"
 	"slices"
-	"strings"
-	"time"
 
-	"k8s.io/apimachinery/pkg/runtime"
-	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/concern"
-	"towtank/agent/policies/policy"
+	"towtank/agent/pipeline"
 	"towtank/agent/policies/rule"
+	"towtank/agent/reads"
+	"towtank/agent/selection"
 	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 )
 
-// Policies is the part of the agent that enforces or audits network policies, and warns about policies that have no
-// effect.
-type Policies struct {
-	env *concern.Env
-	// pendingWarnings has the warnings that are not recorded yet, by policy key. They wait until the members are known,
-	// because the members determine which agent records each one.
-	pendingWarnings map[string]*boundary.Event
-	timer           boundary.Timer
+// enforcer turns network policies into flows. It holds the derived tables from which these flows are rendered, and
+// implements state.Judge.
+type enforcer struct {
+	*state.State
+	env      *concern.Env
+	pipeline func() *pipeline.Node
+
+	// members is keyed by namespace/name for Pods on other nodes, and by the names from localMembers for local
+	// sandboxes.
+	members reads.Mutable[string, *member]
+	owners  *reads.Table[netip.Addr, []addressOwner]
+	// selectedBy has the sorted selectors that match each member. A subject selector is listed by its policy's name,
+	// and a peer selector by its Text.
+	selectedBy reads.Mutable[string, []string]
+	// closed has the local members that fail closed, because policies may apply to them but the labels of the Pod or
+	// its Namespace are unknown.
+	closed reads.Mutable[string, bool]
+	// subjectPods has the namespace/name of each local Pod that is the subject of a policy or fails closed.
+	subjectPods reads.Mutable[string, bool]
+
+	// The following tables are keyed by policy name, which is the kind, a slash and the object's key. applied has the
+	// policies with a subject on this node; other policies are in none of these tables.
+	applied       reads.Mutable[string, bool]
+	subjectCounts reads.Mutable[string, int] // number of local subjects
+	compiled      reads.Mutable[string, *rule.Policy]
+	scopes        *reads.Table[string, policyScope]
+	// withPodPeers has the policies whose rules select Pods as peers.
+	withPodPeers *reads.Table[string, bool]
+	// neededNamespaces has the Namespaces in which these rules can select Pods, or only metav1.NamespaceAll.
+	neededNamespaces reads.Mutable[string, bool]
+	// awaitsPeers is set until the Pods of all these Namespaces have been listed.
+	awaitsPeers *reads.Value[bool]
+	// sized has the version of each NetworkPolicy whose peers have been listed, so that its size is known.
+	sized map[string]*networkingv1.NetworkPolicy
+	// needsPodCount has the namespaces whose budget depends on the number of all Pods in the cluster.
+	needsPodCount reads.Mutable[string, bool]
+	// overBudget has the namespaces that are over their budget. Their policies are not in compiled.
+	overBudget reads.Mutable[string, budgetExcess]
+	// covered caches, by namespace, an upper bound on the Pods that its peer selectors cover. It is cleared when a
+	// Namespace changes. podChanges counts all changes of members.
+	covered    map[string]coverageBound
+	podChanges int
+	rules      *reads.Table[string, []*numberedRule] // by name; each list has one rule
+	byID       *reads.Table[uint32, []*numberedRule] // each list has one rule
+
+	peers      *selection.Index[string]
+	selectors  *reads.Table[string, []peerSelector] // by Selector.Text
+	bySelector *reads.Table[string, []ruleClause]
+	byNetwork  *reads.Table[netip.Prefix, []ruleClause]
+	byPorts    *reads.Table[string, []ruleClause]
+
+	// domainMatches has the pairs of a Pod and an address that rules with domain names allow.
+	domainMatches reads.Mutable[unit.Way, domainMatch]
+
+	// podMatched has the addresses whose last rendered flows match a selected Pod, and not only an ipBlock.
+	podMatched map[netip.Prefix]bool
 }
 
-// New creates the part of the agent that handles network policies. That part renders policy flows only if the
-// configuration enforces or audits policies.
+// sources lists the inputs, such as watches, that must have synced before the agent knows which policies apply to the
+// Pods of this node.
+var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindNode, boundary.KindNetworkPolicy,
+	boundary.KindClusterNetworkPolicy, state.Restored}
+
+// New creates the part of the agent that handles network policies. It renders policy flows only if the configuration
+// enforces or audits policies.
 func New(env *concern.Env) *concern.Concern {
-	p := &Policies{env: env, pendingWarnings: map[string]*boundary.Event{}}
-	c := concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
-	if env.Cfg.HasPolicies() {
-		policy.Bind(c, env)
+	w := &warnings{env: env, pendingWarnings: map[string]*boundary.Event{}}
+	if !env.Cfg.HasPolicies() {
+		return concern.New(env, concern.Hooks{Event: w.handleEvent})
 	}
+	restore := func(dump []datapath.Object) { restoreDestinations(env, dump) }
+	c := concern.New(env, concern.Hooks{Restore: restore, Event: w.handleEvent})
+	bind(c, env)
 	return c
 }
 
-func (p *Policies) restore(dump []datapath.Object) {
-	if p.env.Cfg.HasPolicies() {
-		policy.Restore(p.env, dump)
+// restoreDestinations keeps the policy flows that the previous agent left in the switch, by marking them as wanted until the
+// policies have synced. The parameter dump has all objects found on the node. If the switch restarts before the
+// policies have synced, the old flows are reinstalled together with the Pods' flows. The first rendering replaces them
+// in one bundle.
+func restoreDestinations(env *concern.Env, dump []datapath.Object) {
+	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
+		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
+			f, is := o.(*openflow.Flow)
+			return !is || !unit.IsGuardCookie(f.Cookie())
+		}))
+	node := pipeline.Of(env.State)
+	destinations := map[uint32][]netip.Addr{}
+	for _, o := range dump {
+		a, ids := node.RulesOfDestination(o)
+		for _, id := range ids {
+			destinations[id] = append(destinations[id], a)
+		}
 	}
+	reads.Replace(env.FormerRuleDestinations, destinations)
 }
 
-// warning returns the warning Event for the policy o, or nil if the policy is nil or needs no warning. A
-// ClusterNetworkPolicy gets a warning if it has unsupported parts. A NetworkPolicy gets one if the agent neither
-// enforces nor audits policies.
-func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
-	if cnp, is := o.(*policyv1beta1.ClusterNetworkPolicy); is {
-		if faults := rule.FromClusterPolicy(cnp).Faults; len(faults) > 0 {
-			return &boundary.Event{Ref: boundary.Ref{Kind: kind, Name: key}, Reason: "NotSupported",
-				Message: strings.Join(faults, "; ")}
-		}
+// bind sets up the enforcement of network policies. It creates the tables that are derived from the policies, and
+// registers with c the functions that compute the policy flows.
+func bind(c *concern.Concern, env *concern.Env) {
+	s := env.State
+	e := &enforcer{
+		State: s, env: env, pipeline: concern.Pipeline(env), members: reads.NewTable[string, *member](s.Graph),
+		selectedBy: reads.Over(s.Graph, map[string][]string{}, func(_, _ []string) bool { return false }),
+		closed:     reads.NewTable[string, bool](s.Graph), applied: reads.NewTable[string, bool](s.Graph),
+		compiled: reads.NewTable[string, *rule.Policy](s.Graph), subjectPods: reads.NewTable[string, bool](s.Graph),
+		overBudget: reads.NewTable[string, budgetExcess](s.Graph), subjectCounts: reads.NewTable[string, int](s.Graph),
+		podMatched: map[netip.Prefix]bool{}, covered: map[string]coverageBound{},
+		domainMatches:    reads.NewTable[unit.Way, domainMatch](s.Graph),
+		neededNamespaces: reads.NewTable[string, bool](s.Graph), needsPodCount: reads.NewTable[string, bool](s.Graph),
+		sized: map[string]*networkingv1.NetworkPolicy{},
 	}
-	if o == nil || kind != boundary.KindNetworkPolicy || p.env.Cfg.HasPolicies() {
-		return nil
-	}
-	ns, name, _ := strings.Cut(key, "/")
-	return &boundary.Event{Ref: boundary.Ref{Kind: kind, Namespace: ns, Name: name}, Reason: "NotEnforced",
-		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
-}
+	// The order matters: each step reads tables that the earlier steps derive.
+	e.deriveMembers()
+	d := newPeerFlusher(e) // must see a new member before a selector matches it
+	e.deriveSubjects()
+	e.peers = e.newIndex(func(string) bool { return true }, func(string, bool) {})
+	e.deriveCompiled()
+	e.deriveRules()
+	addresses := e.derivePeers()
+	s.Judge = e
 
-// handleEvent queues a warning Event if the event ev creates or changes a policy, and the policy needs a different
-// warning than its previous version old. The queued warnings are recorded after warningDelay. That delay restarts with
-// each new warning, and with each boundary.MembersEvent. It does not start until this agent has joined the gossip.
-func (p *Policies) handleEvent(ev any, old runtime.Object) {
-	switch e := ev.(type) {
-	case boundary.ObjectEvent:
-		if e.Kind != boundary.KindNetworkPolicy && e.Kind != boundary.KindClusterNetworkPolicy {
-			return
-		}
-		now := p.warning(e.Kind, e.Key, e.Object)
-		before := p.warning(e.Kind, e.Key, old)
-		switch {
-		case now == nil:
-			delete(p.pendingWarnings, e.Key)
-			return
-		case before != nil && *before == *now:
-			return
-		}
-		p.pendingWarnings[e.Key] = now
-	case boundary.MembersEvent:
-	default:
-		return
-	}
-	// The reporter cannot be elected until this agent has joined the membership.
-	members := p.env.Membership
-	if len(p.pendingWarnings) == 0 || !members.Joined || !slices.Contains(members.Alive, p.env.Cfg.NodeName) {
-		return
-	}
-	if p.timer != nil {
-		p.timer.Stop()
-	}
-	p.timer = p.env.Clock.AfterFunc(warningDelay, boundary.Work, func() {
-		for _, key := range slices.Sorted(maps.Keys(p.pendingWarnings)) {
-			p.recordWarning(key)
-		}
-		clear(p.pendingWarnings)
-	})
-}
-
-// warningDelay is how long the gossip members must be stable before warnings about policies are recorded. Agents that
-// start together find each other in that time, and so elect the same agent to record each warning.
-const warningDelay = 3 * time.Second
-
-// recordWarning records the queued warning Event for the policy with the given key, if this node is elected to report
-// on that policy.
-func (p *Policies) recordWarning(key string) {
-	if state.ElectReporter(key, p.env.Membership.Alive) != p.env.Cfg.NodeName {
-		return
-	}
-	e := p.pendingWarnings[key]
-	p.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
-	p.env.Cluster.Record(e.Ref, "Warning", e.Reason, e.Message)
+	c.Bind(unit.PolicyTables, concern.Units[string]{
+		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderTables,
+		Spares: e.canStartWithoutPeers})
+	c.Bind(unit.Shortcuts, concern.Units[string]{
+		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderShortcuts})
+	c.Bind(unit.PodPolicy, concern.Units[string]{
+		Keys: concern.In(e.subjectPods.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPod})
+	c.Bind(unit.PolicyRule, concern.Units[string]{
+		Keys: concern.In(e.rules.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderRule,
+		About: policyOfRule})
+	c.Bind(unit.PolicyPorts, concern.Units[string]{
+		Keys: concern.In(e.byPorts.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPorts})
+	c.Bind(unit.PolicyAddress, concern.Units[netip.Prefix]{
+		Keys: concern.In(e.byNetwork.Keyed, addresses), Needs: sources, Waits: e.missingPeerSource,
+		Render: e.renderAddress, Allocate: e.updatePodMatched})
+	c.Bind(unit.PolicyDomain, concern.Units[unit.Way]{
+		Keys: concern.In(e.domainMatches.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderDomain,
+		Realised: func(way unit.Way) { s.Names.Opened(way) }})
+	c.Bind(unit.PeerPod, concern.Units[netip.Addr]{Keys: concern.In(d.generations.Keyed), Needs: sources,
+		Render: d.render})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"towtank/agent/pipeline"
-	"towtank/agent/pipeline/virtual"
 	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
@@ -89,7 +88,7 @@ func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precede
 		ours = append(ours, netip.PrefixFrom(vip, vip.BitLen()))
 	}
 	if r.Cfg.HostRulesFirst {
-		ours = append(ours, virtual.Reserved)
+		ours = append(ours, pipeline.VirtualReserved)
 	}
 	pipeline.Add(l, conntrack.NewRest(0, 0, ours...), nil)
 	return rank

@@ -11,7 +11,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
-	"towtank/agent/pipeline/virtual"
 	"towtank/agent/policies/rule"
 	"towtank/agent/state"
 	"towtank/agent/unit"
@@ -51,7 +50,7 @@ func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 func (r *renderer) otherOwner(namespace string, cl claim) string {
 	ip := cl.Addr()
 	if virtualNet4.Contains(ip) || virtualNet6.Contains(ip) || ip == pipeline.ServiceVIP(ip.Is6()) ||
-		ip == pipeline.NodePortVIP(ip.Is6()) || virtual.Reserved.Contains(ip) {
+		ip == pipeline.NodePortVIP(ip.Is6()) || pipeline.VirtualReserved.Contains(ip) {
 		return "the agent"
 	}
 	// Any address may become an Egress IP, and its first tunnel packets would arrive before the Service has released

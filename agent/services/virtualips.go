@@ -11,7 +11,6 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
-	"towtank/agent/pipeline/virtual"
 	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/host"
@@ -45,13 +44,13 @@ func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *v
 // IPv4 network is link-local (RFC 3927), and no cloud has its metadata server there. The IPv6 network has unique local
 // addresses that Towtank uses for nothing else.
 var (
-	virtualNet4 = virtual.StandIns
+	virtualNet4 = pipeline.VirtualStandIns
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
 
 // nodePortTarget returns the virtual address to which the host translates new connections to node ports.
 func nodePortTarget(cfg *config.Config, v6 bool) netip.Addr {
-	return virtual.Target(pipeline.NodePortVIP(v6), cfg.HostRulesFirst)
+	return pipeline.VirtualTarget(pipeline.NodePortVIP(v6), cfg.HostRulesFirst)
 }
 
 // maxVirtualIPs is the number of virtual IPv4 addresses to which the host can translate the external addresses of
@@ -116,7 +115,7 @@ func (s *virtualIPs) allocate(ip netip.Addr) {
 			s.freeUnused() // IPv6 never runs out, so nothing else limits the memory.
 		}
 		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
-			if a := virtual.Target(nthStandIn(ip.Is6(), first+n), s.hostRulesFirst); !s.taken[a] {
+			if a := pipeline.VirtualTarget(nthStandIn(ip.Is6(), first+n), s.hostRulesFirst); !s.taken[a] {
 				s.assign(ip, a)
 				return
 			}
@@ -173,7 +172,7 @@ func (s *virtualIPs) restore(dump []datapath.Object) {
 			continue
 		}
 		ip, a, ok := pipeline.VirtualIPOf(r)
-		a = virtual.Target(a, s.hostRulesFirst)
+		a = pipeline.VirtualTarget(a, s.hostRulesFirst)
 		if ok && !s.taken[a] {
 			s.assign(ip, a)
 		}

@@ -21,7 +21,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
-	"towtank/agent/shell/eventqueue"
 )
 
 // The client-side rate limit for API requests, which is the same as a kubelet's. With client-go's defaults (5 and 10),
@@ -94,7 +93,7 @@ type Clients struct {
 	CRD      clientset.Interface
 	Dynamic  dynamic.Interface    // for ClusterNetworkPolicies
 	Recorder record.EventRecorder // of Kubernetes Events
-	events   *eventqueue.Recorder
+	events   *eventQueue
 }
 
 // restConfig loads the kubeconfig file, or the Pod's service account if the path is empty. For the service account,
@@ -135,7 +134,7 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 		return nil, err
 	}
 	sink := &typedcorev1.EventSinkImpl{Interface: c.Kube.CoreV1().Events("")}
-	c.events = eventqueue.New(sink, scheme.Scheme, corev1.EventSource{Component: component, Host: host})
+	c.events = newEventQueue(sink, scheme.Scheme, corev1.EventSource{Component: component, Host: host})
 	c.Recorder = c.events
 	return c, nil
 }

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"towtank/agent/shell/udp"
 )
 
 const (
@@ -25,7 +23,7 @@ const (
 type gossipSockets struct {
 	address  netip.AddrPort
 	tcp      *net.TCPListener
-	udp      *udp.Socket
+	udp      *udpSocket
 	streams  chan net.Conn
 	routines sync.WaitGroup
 }
@@ -37,7 +35,7 @@ func openGossipSockets(address netip.AddrPort, deliver func(*memberlist.Packet))
 	if err != nil {
 		return nil, err
 	}
-	socket, err := udp.Listen(address, gossipReceiveBuffer)
+	socket, err := listenUDP(address, gossipReceiveBuffer)
 	if err != nil {
 		return nil, errors.Join(err, tcp.Close())
 	}

@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
-	"k8s.io/utils/ptr"
 )
 
 // Two kinds fail for the same reason, and are repaired one after the other. The warning ends with the second, whether
@@ -46,7 +45,7 @@ func TestAWarningAboutKindsEndsWithTheLastKind(t *testing.T) {
 					source := c.listerWatcher(kind, api, func(string, *metav1.ListOptions) {})
 					requests := cache.ToListerWatcherWithContext(source)
 					if isStreamed {
-						options := metav1.ListOptions{SendInitialEvents: ptr.To(true)}
+						options := metav1.ListOptions{SendInitialEvents: new(true)}
 						if _, err := requests.WatchWithContext(t.Context(), options); err == nil {
 							return
 						}

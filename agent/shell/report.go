@@ -22,7 +22,6 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
 	"towtank/agent/inspect"
-	"towtank/agent/shell/eventqueue"
 )
 
 // DefaultStatusSocket is the default path of the unix socket on which the agent serves Inspector.Handler.
@@ -144,7 +143,7 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 		if i.Operations != nil {
 			r.Operations = i.Operations()
 		}
-		if events, isCounted := i.Cluster.recorder.(*eventqueue.Recorder); isCounted {
+		if events, isCounted := i.Cluster.recorder.(*eventQueue); isCounted {
 			r.Events = events.Pending()
 		}
 		if i.Drops != nil {

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/utils/ptr"
 )
 
 // A watch from version 100 with a timeout of five minutes ends, and the reflector asks for the next one. e2e/serve
@@ -59,7 +58,7 @@ func TestWhenAWatchIsResumed(t *testing.T) {
 					return watch.NewFake(), err
 				},
 			}
-			options := metav1.ListOptions{ResourceVersion: "100", TimeoutSeconds: ptr.To[int64](300)}
+			options := metav1.ListOptions{ResourceVersion: "100", TimeoutSeconds: new(int64(300))}
 			g.Expect(opener.open(t.Context(), options)).NotTo(BeNil())
 			time.Sleep(c.endsAfter) // on virtual time
 			watchErr = c.watchErr

@@ -127,3 +127,8 @@ func EgressAddresses(e *v1beta1.Egress) []netip.Addr {
 	}
 	return out
 }
+
+// CompareAge orders Egresses by age, the oldest first, and then by name.
+func CompareAge(a, b *v1beta1.Egress) int {
+	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
+}

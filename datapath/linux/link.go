@@ -197,8 +197,7 @@ func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err er
 	}
 	err = h.inNetns(peer.Netns, func() error {
 		p, err := netlink.LinkByIndex(other)
-		var none netlink.LinkNotFoundError
-		if errors.As(err, &none) {
+		if _, ok := errors.AsType[netlink.LinkNotFoundError](err); ok {
 			return nil
 		}
 		if err == nil && p.Attrs().ParentIndex == l.Attrs().Index {

@@ -40,8 +40,7 @@ func linkIndex(link string) (int, error) {
 // exist.
 func linkIndexOrZero(link string) (int, error) {
 	i, err := linkIndex(link)
-	var none netlink.LinkNotFoundError
-	if errors.As(err, &none) {
+	if _, ok := errors.AsType[netlink.LinkNotFoundError](err); ok {
 		return 0, nil
 	}
 	return i, err
@@ -355,8 +354,7 @@ func putRoute(o host.Route) error {
 
 func deleteRoute(o host.Route) error {
 	r, err := kernelRoute(o)
-	var none netlink.LinkNotFoundError
-	if errors.As(err, &none) {
+	if _, ok := errors.AsType[netlink.LinkNotFoundError](err); ok {
 		return nil // gone with its link
 	}
 	if err != nil {

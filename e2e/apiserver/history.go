@@ -2,12 +2,12 @@ package apiserver
 
 import (
 	"maps"
-	"strconv"
 	"sync"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/agent/boundary"
 	"towtank/sim/kube"
 )
 
@@ -98,11 +98,7 @@ func versionOf(o runtime.Object) uint64 {
 	if err != nil {
 		return 0
 	}
-	v, err := strconv.ParseUint(m.GetResourceVersion(), 10, 64)
-	if err != nil {
-		return 0 // kube.Cluster assigns only numeric versions
-	}
-	return v
+	return boundary.VersionOf(m)
 }
 
 func keyOf(o runtime.Object) string {

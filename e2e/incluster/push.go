@@ -24,7 +24,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/utils/ptr"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
@@ -131,7 +130,7 @@ func (t *tank) push() {
 
 func (t *tank) deleteObject(ctx context.Context, o *object, grace *int64) error {
 	if o.terminating && grace == nil {
-		grace = ptr.To[int64](0)
+		grace = new(int64(0))
 		t.releaseLock(o)
 	}
 	err := t.client(o).Delete(ctx, o.name, metav1.DeleteOptions{GracePeriodSeconds: grace})
@@ -218,7 +217,7 @@ func (t *tank) write(ctx context.Context, oldObject, o *object) error {
 	}
 	if o.terminating && !oldObject.terminating {
 		t.keepRunning(o)
-		return t.deleteObject(ctx, o, ptr.To[int64](terminatingGraceSeconds))
+		return t.deleteObject(ctx, o, new(int64(terminatingGraceSeconds)))
 	}
 	return nil
 }
@@ -293,7 +292,7 @@ func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) 
 		x.Spec = corev1.NamespaceSpec{}
 	case *corev1.Service:
 		if x.Spec.Type == corev1.ServiceTypeLoadBalancer {
-			x.Spec.LoadBalancerClass = ptr.To("towtank.io/scenario") // other controllers then ignore it
+			x.Spec.LoadBalancerClass = new("towtank.io/scenario") // other controllers then ignore it
 			status = &x.Status
 		}
 	case *discoveryv1.EndpointSlice:

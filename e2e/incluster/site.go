@@ -30,7 +30,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent/config/settings"
 	"towtank/agent/shell"
@@ -443,7 +442,7 @@ func (t *Site) removeAll(ctx context.Context, kind kube.Kind, selector metav1.Li
 			if kind != kube.KindPod {
 				continue
 			}
-			options.GracePeriodSeconds = ptr.To[int64](0)
+			options.GracePeriodSeconds = new(int64(0))
 		}
 		if err := r.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), options); err != nil && !isNotFound(err) {
 			return err

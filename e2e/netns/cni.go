@@ -231,8 +231,7 @@ func replyFromError(err error) boundary.CNIReply {
 	if err == nil {
 		return boundary.CNIReply{}
 	}
-	var e *boundary.CNIError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*boundary.CNIError](err); ok {
 		return boundary.CNIReply{Err: e}
 	}
 	return tryAgainReply(err)

@@ -100,8 +100,7 @@ func (s statusAPI) send(roundTrip func(context.Context) error) error {
 // isClosedSocket reports whether an HTTP request has failed because no server listens, or because the server has closed
 // the connection. A timeout does not count.
 func isClosedSocket(err error) bool {
-	var failure *net.OpError
-	if errors.As(err, &failure) {
+	if failure, ok := errors.AsType[*net.OpError](err); ok {
 		return !failure.Timeout()
 	}
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)

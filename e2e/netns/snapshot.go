@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
+	"towtank/lib/lists"
 	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/judge/invariant/node"
 )
@@ -150,7 +151,7 @@ func (m *machine) wrongObjects(withHost bool) []string {
 			if o := m.c.opts; o.RemoveKubeProxyRules && o.ProxyAll && o.ServiceProxyName == "" {
 				before = node.WithoutRemovedKubeProxy(before, p.foreign())
 			}
-			report("foreign objects changed", node.Changes(before, p.foreign()))
+			report("foreign objects changed", lists.Changes(before, p.foreign()))
 		}
 	}
 	report("objects of ours that nobody wants", unowned)

@@ -24,7 +24,6 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/remotecommand"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
@@ -136,8 +135,8 @@ func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 		Spec: corev1.PodSpec{
 			NodeName:                      node,
 			ServiceAccountName:            Account,
-			AutomountServiceAccountToken:  ptr.To(false),
-			TerminationGracePeriodSeconds: ptr.To[int64](1),
+			AutomountServiceAccountToken:  new(false),
+			TerminationGracePeriodSeconds: new(int64(1)),
 			RestartPolicy:                 corev1.RestartPolicyNever,
 			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 			Containers: []corev1.Container{{

@@ -59,7 +59,7 @@ func Commands() []byte {
 // modules lists the page's JavaScript modules in dependency order.
 var modules = []string{
 	"dom", "tank", "link", "frames", "way", "board", "hint", "editor", "details", "table", "graph", "layout", "drawing",
-	"viewport", "overview", "map", "reach", "paste", "state", "running", "stage", "opening", "main",
+	"viewport", "overview", "map", "reach", "paste", "wording", "state", "live", "stage", "running", "opening", "main",
 }
 
 var (

@@ -138,8 +138,7 @@ func (f *File) addJSON(d *document) {
 			continue
 		}
 		for _, e := range duplicates {
-			var field kjson.FieldError
-			if errors.As(e, &field) {
+			if field, ok := errors.AsType[kjson.FieldError](e); ok {
 				line, _ := o.Find(field.FieldPath())
 				f.warn(d, line-d.line, duplicateKeyFormat, field.FieldPath())
 			}

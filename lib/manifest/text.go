@@ -2,41 +2,30 @@ package manifest
 
 import (
 	"bytes"
-	"encoding/binary"
-	"unicode/utf16"
-	"unicode/utf8"
+	"io"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 const byteOrderMark = "\ufeff"
 
-// Text converts the content of a file from UTF-8 or UTF-16 to UTF-8, with "\n" line endings and no byte order mark. As
-// in kubectl, invalid bytes become U+FFFD.
+// NewTextReader returns a reader that converts r to UTF-8 without a byte order mark. As in kubectl, the text is UTF-8
+// unless such a mark says that it is UTF-16, and invalid bytes become U+FFFD.
+func NewTextReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
+
+func newDecoder() transform.Transformer { return unicode.BOMOverride(unicode.UTF8.NewDecoder()) }
+
+// Text decodes the content of a file as NewTextReader does, and converts its line endings to "\n".
 func Text(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case len(data) < 2:
-	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
-		order = binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
-		order = binary.BigEndian
-	}
-	if order != nil {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		data = []byte(string(utf16.Decode(units)))
-	}
-	if !utf8.Valid(data) {
-		data = bytes.ToValidUTF8(data, []byte(string(utf8.RuneError)))
-	}
+	data, _, _ = transform.Bytes(newDecoder(), data) // The decoders replace what they cannot decode.
 	// Concatenated files have a byte order mark at the start of each part.
 	for _, r := range [][2]string{{"\r\n", "\n"}, {"\r", "\n"}, {"\n" + byteOrderMark, "\n"}} {
 		if bytes.Contains(data, []byte(r[0])) {
 			data = bytes.ReplaceAll(data, []byte(r[0]), []byte(r[1]))
 		}
 	}
-	return bytes.TrimPrefix(data, []byte(byteOrderMark))
+	return data
 }
 
 // splitDocuments splits text into documents at the YAML markers "---" and "...". It omits empty documents, and the

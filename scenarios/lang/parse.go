@@ -23,8 +23,7 @@ func Parse(name string, data []byte) (*File, error) { return ParseBeside(name, d
 // ParseBeside is like Parse, but also allows manifests that are not embedded in the scenario file. To load such a
 // manifest, it calls the given function with the manifest's name.
 func ParseBeside(name string, data []byte, read func(name string) ([]byte, error)) (*File, error) {
-	data = bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n"))
-	a := txtar.Parse(trimMarkers(data))
+	a := txtar.Parse(trimMarkers(manifest.Text(data)))
 	if i := bytes.IndexByte(a.Comment, 0); i >= 0 {
 		// It is a binary file: report that once, and not for each line.
 		return nil,

@@ -55,7 +55,7 @@ func (r *Runner) firstTarget(c lang.Stream) lang.Target {
 
 // startBalanced starts the stream c through its balancer. The flow f leads to the node port of any node.
 func (r *Runner) startBalanced(c lang.Stream, f Flow) (*balancedStream, error) {
-	svc, err := r.service(c.To.Address)
+	svc, err := r.resolver.service(c.To.Address)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,13 @@ import (
 	"towtank/sim"
 )
 
+// matcher compares the results of connections with the expectation of a step.
+type matcher struct {
+	tank     Tank
+	resolver *resolver
+	opts     *Options
+}
+
 // gotOf summarises the results of one or more connections. The counts cover all results, but Sent and Lost stay 0 if
 // there is only one. The other fields describe the last result.
 func gotOf(results []sim.Result) Got {
@@ -49,14 +56,14 @@ func gotOf(results []sim.Result) Got {
 // checkResults records the results of connections in the step s, and fails the step if they do not meet the expectation
 // e. A nil expectation accepts anything. It returns the index of the first offending result, or the last index if no
 // single result is at fault.
-func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
+func (m *matcher) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Got = gotOf(results)
 	last := len(results) - 1
 	if e == nil {
 		return last
 	}
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(e), "expect ")}
-	if r.opts.Unseen != nil {
+	if m.opts.Unseen != nil {
 		results = slices.Clone(results)
 		for i := range results {
 			results[i].PathUnseen = true
@@ -66,7 +73,7 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 	if (e.Via != nil || e.ReplyVia != nil) && slices.ContainsFunc(results, isPathUnseen) {
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
-	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
+	if _, simulated := m.tank.(simulator); !simulated && e.Tunnel != "" {
 		seen := *e
 		seen.Verdict = e.Want()
 		seen.Tunnel = ""
@@ -74,7 +81,7 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 		s.Detail = "whether packets are encrypted is not seen here, and not compared"
 	}
 	for i, res := range results {
-		if why := r.compare(e, res); why != "" {
+		if why := m.compare(e, res); why != "" {
 			s.Got = gotOf([]sim.Result{res})
 			if e.Tunnel != "" {
 				s.Got.Tunnel = tunnelOf(res)
@@ -82,7 +89,7 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 			if len(results) > 1 {
 				why = fmt.Sprintf("connection %d of %d: %s", i+1, len(results), why)
 			}
-			isRight := func(other sim.Result) bool { return r.compare(e, other) == "" }
+			isRight := func(other sim.Result) bool { return m.compare(e, other) == "" }
 			s.fail("%s", why)
 			s.TimedOut = allTimedOut(slices.DeleteFunc(slices.Clone(results), isRight))
 			s.Partly = slices.ContainsFunc(results, isRight)
@@ -99,7 +106,7 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 		}
 	}
 	if len(e.Backends) > 0 {
-		return r.checkBackendSet(s, e.Backends, results)
+		return m.checkBackendSet(s, e.Backends, results)
 	}
 	return last
 }
@@ -114,15 +121,15 @@ func allTimedOut(results []sim.Result) bool {
 
 // checkBackendSet fails the step s unless the servers that answered are exactly the set wantBackends. It returns the
 // index of the first result from a server outside that set, or the last index if there is no such result.
-func (r *Runner) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results []sim.Result) int {
+func (m *matcher) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
-		if !slices.ContainsFunc(wantBackends, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
+		if !slices.ContainsFunc(wantBackends, func(w lang.Endpoint) bool { return m.isBackend(w, res) }) {
 			s.fail("%s:%d answered, which is not in the set", res.Backend, res.Port)
 			return i
 		}
 	}
 	for _, w := range wantBackends {
-		if !slices.ContainsFunc(results, func(res sim.Result) bool { return r.isBackend(w, res) }) {
+		if !slices.ContainsFunc(results, func(res sim.Result) bool { return m.isBackend(w, res) }) {
 			s.fail("%s never answered in %d connections", w, len(results))
 			if len(results) < len(wantBackends) {
 				s.Detail += fmt.Sprintf(": %d backends need more connections, so add an option such as count=%d",
@@ -136,7 +143,7 @@ func (r *Runner) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results 
 
 // compare checks a connection's result against the expectation e. It returns a description of the first mismatch, or ""
 // if there is none.
-func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
+func (m *matcher) compare(e *lang.Expect, res sim.Result) string {
 	if want := e.Want(); want != "" && !want.Allows(lang.Verdict(res.Verdict)) {
 		if e.Denied {
 			want = "denied"
@@ -146,20 +153,20 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {
 		return "" // as in ok|drop; the other fields apply only if the packet arrived
 	}
-	isBackend := func(w lang.Endpoint) bool { return r.isBackend(w, res) }
+	isBackend := func(w lang.Endpoint) bool { return m.isBackend(w, res) }
 	backend := fmt.Sprintf("%s:%d", res.Backend, res.Port)
 	if why := compareField(e.Backend, res.Arrived, "backend", isBackend, backend); why != "" {
 		return why
 	}
-	isSource := func(a lang.Address) bool { return r.isAddress(a, res.Source) }
+	isSource := func(a lang.Address) bool { return m.isAddress(a, res.Source) }
 	if why := compareField(e.Source, res.Arrived, "source", isSource, formatSeenAddress(res.Source)); why != "" {
 		return why
 	}
-	isTo := func(a lang.Address) bool { return r.isAddress(a, res.To) }
+	isTo := func(a lang.Address) bool { return m.isAddress(a, res.To) }
 	if why := compareField(e.To, res.Arrived, "to", isTo, formatSeenAddress(res.To)); why != "" {
 		return why
 	}
-	if why := r.comparePath(e, res); why != "" {
+	if why := m.comparePath(e, res); why != "" {
 		return why
 	}
 	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
@@ -170,21 +177,21 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 		return why
 	}
 	if e.SameAs != nil {
-		return r.compareSameAs(e.SameAs, res)
+		return m.compareSameAs(e.SameAs, res)
 	}
 	return ""
 }
 
 // comparePath is the part of compare for via= and reply-via=. It accepts a path that the backend has not seen.
-func (r *Runner) comparePath(e *lang.Expect, res sim.Result) string {
+func (m *matcher) comparePath(e *lang.Expect, res sim.Result) string {
 	if res.PathUnseen {
 		return ""
 	}
-	isVia := func(n lang.NodeRef) bool { return r.isNode(n, res.Via) }
+	isVia := func(n lang.NodeRef) bool { return m.isNode(n, res.Via) }
 	if why := compareField(e.Via, res.Via != "", "via", isVia, res.Via); why != "" {
 		return why
 	}
-	isReplyVia := func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }
+	isReplyVia := func(n lang.NodeRef) bool { return m.isNode(n, res.ReplyVia) }
 	return compareField(e.ReplyVia, res.ReplyVia != "", "reply-via", isReplyVia, res.ReplyVia)
 }
 
@@ -200,8 +207,8 @@ func tunnelOf(res sim.Result) string {
 	return "none"
 }
 
-func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
-	o := r.lastBackends[e.Name]
+func (m *matcher) compareSameAs(e *lang.SameAs, res sim.Result) string {
+	o := m.resolver.lastBackends[e.Name]
 	if o == nil {
 		return "there is no " + e.Name + " to compare with"
 	}
@@ -241,26 +248,26 @@ func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, key string, is
 	return ""
 }
 
-func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
+func (m *matcher) isBackend(w lang.Endpoint, res sim.Result) bool {
 	if w.Port != 0 && w.Port != res.Port {
 		return false
 	}
-	w.Address = r.disambiguate(w.Address)
+	w.Address = m.resolver.disambiguate(w.Address)
 	switch w.Kind {
 	case lang.AddrPod:
 		return res.Backend == w.Namespace+"/"+w.Name
 	case lang.AddrBackend:
-		o := r.lastBackends[w.Name]
+		o := m.resolver.lastBackends[w.Name]
 		return o != nil && o.backend == res.Backend
 	case lang.AddrExternal:
-		if !r.isDomain(w.Address) {
+		if !m.resolver.isDomain(w.Address) {
 			return res.Backend == w.Name
 		}
 	case lang.AddrNode:
-		n, err := r.node(w.Node)
+		n, err := m.resolver.node(w.Node)
 		return err == nil && res.Backend == "node/"+n.Name
 	}
-	return r.isAddress(w.Address, res.To)
+	return m.isAddress(w.Address, res.To)
 }
 
 // formatSeenAddress formats an address that a receiver saw in a packet. It returns a placeholder if the address is
@@ -272,13 +279,13 @@ func formatSeenAddress(a netip.Addr) string {
 	return a.String()
 }
 
-func (r *Runner) isAddress(a lang.Address, got netip.Addr) bool {
-	ips, err := r.addresses(a)
+func (m *matcher) isAddress(a lang.Address, got netip.Addr) bool {
+	ips, err := m.resolver.addresses(a)
 	return err == nil && slices.Contains(ips, got)
 }
 
-func (r *Runner) isNode(ref lang.NodeRef, got string) bool {
-	n, err := r.node(ref)
+func (m *matcher) isNode(ref lang.NodeRef, got string) bool {
+	n, err := m.resolver.node(ref)
 	if err != nil {
 		return ref.Name == got
 	}

@@ -31,7 +31,7 @@ func TestUnseenPathOfOneConnection(t *testing.T) {
 	} {
 		r := Runner{tank: withoutNodes{}}
 		var s Step
-		r.checkResults(&s, expect, []sim.Result{unseen, c.other})
+		r.matcher.checkResults(&s, expect, []sim.Result{unseen, c.other})
 		if failed := s.Outcome == Fail; failed != c.fails {
 			t.Errorf("%s: failed is %t, want %t: %s", c.name, failed, c.fails, s.Detail)
 		}

@@ -9,7 +9,7 @@ import (
 func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Open:
-		f, err := r.flow(c.From, c.To, c.Flow)
+		f, err := r.resolver.flow(c.From, c.To, c.Flow)
 		if err != nil {
 			return r.failOrAbort(s, err)
 		}
@@ -38,17 +38,17 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 		r.conns[c.Name] = &trackedConn{Conn: conn, step: c, flow: f, opened: conn.Last()}
 		res := conn.Last()
 		// The expectation may refer to an earlier connection of the same name.
-		defer func() { r.lastBackends[c.Name] = &backendRef{res.Backend, res.Port} }()
+		defer func() { r.resolver.lastBackends[c.Name] = &backendRef{res.Backend, res.Port} }()
 		e := c.Expect
 		if e == nil {
 			e = &lang.Expect{Verdict: lang.OK}
 		}
-		r.checkResults(s, e, []sim.Result{res})
-		r.checkSubject(s, dialled{from: c.From, to: c.To, flow: f, results: []sim.Result{res}}, e)
-		r.checkLuck(s, e, res, branches)
+		r.matcher.checkResults(s, e, []sim.Result{res})
+		r.subjects.checkSubject(s, dialled{from: c.From, to: c.To, flow: f, results: []sim.Result{res}}, e)
+		r.subjects.checkLuck(s, e, res, branches)
 		if s.Outcome == Fail {
 			r.traceFailure(s, f, res)
-			s.setReason(r.explainConnection(c.From, c.To, e, f, res, s.Trace))
+			s.setReason(r.explainer.explainConnection(c.From, c.To, e, f, res, s.Trace))
 		}
 	case lang.Close:
 		if conn := r.conns[c.Name]; conn != nil {
@@ -57,7 +57,7 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 		}
 	case lang.Send:
 		conn := r.conns[c.Name]
-		if why := r.skipReasons[c.Name]; why != "" {
+		if why := r.resolver.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
@@ -112,7 +112,7 @@ func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 		results = append(results, result)
 	}
 	if last := results[len(results)-1]; last.Arrived {
-		r.lastBackends[c.Name] = &backendRef{last.Backend, last.Port}
+		r.resolver.lastBackends[c.Name] = &backendRef{last.Backend, last.Port}
 	}
 	e := c.Expect
 	reset := conn.WasReset() || results[len(results)-1].Verdict == sim.Reject
@@ -124,8 +124,8 @@ func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 		}
 		return nil
 	}
-	bad := results[r.checkResults(s, e, results)]
-	r.checkSubject(s, dialled{from: conn.step.From, to: conn.step.To, flow: conn.flow, results: results}, e)
+	bad := results[r.matcher.checkResults(s, e, results)]
+	r.subjects.checkSubject(s, dialled{from: conn.step.From, to: conn.step.To, flow: conn.flow, results: results}, e)
 	wasReset := bad.Verdict == sim.Reject && conn.WasReset()
 	switch {
 	case s.Outcome != Fail:
@@ -142,9 +142,9 @@ func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 	default:
 		s.Trace = r.tank.Traced(func() { conn.Send(c.Size, c.DF) })
 		if bad.Verdict == sim.OK { // Services and policies explain only where a new connection goes
-			s.setReason(r.explainSource(conn.flow, e.Source, bad))
+			s.setReason(r.explainer.explainSource(conn.flow, e.Source, bad))
 		} else {
-			s.setReason(r.explainConnection(conn.step.From, conn.step.To, e, conn.flow, bad, s.Trace))
+			s.setReason(r.explainer.explainConnection(conn.step.From, conn.step.To, e, conn.flow, bad, s.Trace))
 		}
 	}
 	r.reportFailedPacket(conn.step.From, conn.step.To, bad, s)

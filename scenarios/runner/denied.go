@@ -3,26 +3,13 @@ package runner
 import (
 	"slices"
 
-	"towtank/scenarios/judge/explain"
-	"towtank/scenarios/lang"
 	"towtank/sim"
-	"towtank/sim/kube"
 )
-
-// denial evaluates the network policies in the Kubernetes API for the connection f. It sends no packets.
-func (r *Runner) denial(from lang.Address, to lang.Target, f Flow) (d explain.Denial) {
-	x := r.connectionOf(from, to, f, nil)
-	r.tank.API(func(k *kube.Cluster) {
-		c := explain.Cluster{Objects: k, NetworkPolicy: r.fileOpts.NetworkPolicy}
-		d = c.Denial(x, r.domains.received.Maybe)
-	})
-	return d
-}
 
 // checkDenied fails the step s unless network policies deny the connections d, which got no reply, at every endpoint.
 // It consults the reference model of policies, because real nodes do not report why they drop a packet.
 func (r *Runner) checkDenied(s *Step, d dialled) {
-	denial := r.denial(d.from, d.to, d.flow)
+	denial := r.explainer.denial(d.from, d.to, d.flow)
 	denied := denial.Sure
 	if s.Got.Cause == sim.CauseDenied {
 		denied = denial.Maybe

@@ -42,7 +42,7 @@ func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 			return asInvalidStep(err)
 		}
 		if down, is := st.(lang.NodeDown); is {
-			r.keepNode(down.As, down.Node.Name)
+			r.resolver.keepNode(down.As, down.Node.Name)
 		}
 		text = strings.TrimRight(text, "\n")
 		if text != "" {
@@ -89,7 +89,7 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 		if ref.Backend == "" {
 			return nil
 		}
-		key, err := r.podKey(ref)
+		key, err := r.resolver.podKey(ref)
 		ns, name, _ := strings.Cut(key, "/")
 		v.Set(reflect.ValueOf(lang.PodRef{Namespace: ns, Name: name}))
 		return err
@@ -121,11 +121,11 @@ func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error)
 	if !ref.Owner.IsValid() && (isPartition || isLoss) { // these can also name machines that are not nodes
 		name, card, isCard := strings.Cut(ref.Name, "/")
 		if isCard {
-			return r.realName(name) + "/" + card, nil
+			return r.resolver.realName(name) + "/" + card, nil
 		}
-		return r.realName(name), nil
+		return r.resolver.realName(name), nil
 	}
-	n, err := r.node(ref)
+	n, err := r.resolver.node(ref)
 	return n.Name, err
 }
 
@@ -169,7 +169,7 @@ func (r *Runner) validateStep(st lang.Step) error {
 			return callErrorf("ip: found %s, but a Pod with hostNetwork=true has the addresses of its node", t.IPs[0])
 		}
 	case lang.CNI:
-		pod := r.pod(t.Pod.String())
+		pod := r.resolver.pod(t.Pod.String())
 		if t.Op == "add" && pod != nil && pod.Spec.NodeName != "" && pod.Spec.NodeName != t.Node.Name {
 			return callErrorf("node: found %s, but Pod %s is bound to %s", t.Node.Name, t.Pod, pod.Spec.NodeName)
 		}
@@ -219,7 +219,7 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
-		n, err := r.node(t.Node)
+		n, err := r.resolver.node(t.Node)
 		if err != nil {
 			return asInvalidStep(err)
 		}
@@ -259,7 +259,7 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 // changePod resolves the Pod reference ref. It then calls the function change with the Kubernetes API and the Pod's
 // namespace and name.
 func (r *Runner) changePod(ref lang.PodRef, change func(k *kube.Cluster, namespace, name string) error) error {
-	key, err := r.podKey(ref)
+	key, err := r.resolver.podKey(ref)
 	if err != nil {
 		return asInvalidStep(err)
 	}

@@ -13,7 +13,6 @@ import (
 	"towtank/sim/netpol"
 )
 
-
 func (s simulator) Publish(z dns.Zone) error {
 	s.World.Zone = z
 	return nil
@@ -66,7 +65,7 @@ func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 		}
 	}
 	for _, written := range st.Addresses {
-		list, err := r.addresses(written)
+		list, err := r.resolver.addresses(written)
 		if err != nil {
 			return r.failOrAbort(s, err)
 		}
@@ -98,28 +97,6 @@ func paddingAddresses(n int) []netip.Addr {
 	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
 }
 
-// isDomain reports whether address a is a domain name that a dns step has defined. It returns false if an external host
-// has the same name.
-func (r *Runner) isDomain(a lang.Address) bool {
-	_, exists := r.domains.zone[a.Name]
-	if !exists || a.Kind != lang.AddrExternal {
-		return false
-	}
-	_, isHost := r.external(a.Name)
-	return !isHost
-}
-
-// addressesOfDomain returns the addresses that dns steps have assigned to the domain name. It omits the filler
-// addresses that the pad option generates.
-func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
-	for _, a := range r.domains.zone[name].Addresses {
-		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
-			list = append(list, a.Addr)
-		}
-	}
-	return list
-}
-
 // lookup runs a lookup step, which sends a DNS query from a client. It records the result in s, and checks the result
 // against the step's expectation, if there is one.
 func (r *Runner) lookup(st lang.Lookup, s *Step) error {
@@ -127,12 +104,12 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	if err != nil {
 		return r.handleLookupError(s, err)
 	}
-	r.checkResults(s, st.Expect, []sim.Result{res})
+	r.matcher.checkResults(s, st.Expect, []sim.Result{res})
 	query := dialled{from: st.From, to: serverOf(st, overTCP(st)), flow: f, results: []sim.Result{res}}
-	r.checkSubject(s, query, st.Expect)
+	r.subjects.checkSubject(s, query, st.Expect)
 	if s.Outcome == Fail {
 		r.traceFailure(s, f, res)
-		s.setReason(r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace))
+		s.setReason(r.explainer.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace))
 	}
 	return nil
 }
@@ -159,7 +136,7 @@ func serverOf(st lang.Lookup, tcp bool) lang.Target {
 // resolveName sends a DNS query for each requested IP family, and retries over TCP if a reply is truncated. It stops at
 // the first query that fails, and returns the result and flow of the last query sent.
 func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error) {
-	client, err := r.source(st.From)
+	client, err := r.resolver.source(st.From)
 	if err != nil {
 		return res, f, err
 	}
@@ -186,7 +163,7 @@ func (r *Runner) queryDNS(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim
 	if x, err = r.buildExchange(st, v6, tcp); err != nil {
 		return x, res, f, err
 	}
-	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
+	if f, err = r.resolver.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
 	res, err = r.tank.Ask(f, x)
@@ -198,7 +175,7 @@ func (r *Runner) buildExchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, er
 		x, err = r.domains.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
 		return x, asInvalidStep(err)
 	}
-	forged, err := r.addresses(st.Forge)
+	forged, err := r.resolver.addresses(st.Forge)
 	if err != nil {
 		return x, err
 	}
@@ -234,14 +211,13 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 		from = st.From
 		to = st.To
 	}
-	if !r.isDomain(to.Address) {
+	if !r.resolver.isDomain(to.Address) {
 		return true, nil
 	}
 	question := lang.Lookup{From: from, Name: to.Name}
 	res, f, err := r.resolveName(question)
-	var skipped skippedError
-	if errors.As(err, &skipped) && name != "" {
-		r.skipReasons[name] = skipped.why
+	if skipped, ok := errors.AsType[skippedError](err); ok && name != "" {
+		r.resolver.skipReasons[name] = skipped.why
 	}
 	if err != nil {
 		return false, r.handleLookupError(s, err)
@@ -254,7 +230,7 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	if expects {
 		s.Outcome = Fail
 		r.traceFailure(s, f, res)
-		s.setReason(r.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace))
+		s.setReason(r.explainer.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace))
 	}
 	return false, nil
 }

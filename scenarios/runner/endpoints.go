@@ -43,7 +43,7 @@ func (r *Runner) branchesOf(to lang.Target, f Flow) (flowBranches, error) {
 // mayBeService reports whether the target could be a Service, which is true of everything except a Pod. A node's port
 // can be a NodePort, and any address can be a ClusterIP.
 func (r *Runner) mayBeService(to lang.Target) bool {
-	_, isPod := r.disambiguate(to.Address).Pod()
+	_, isPod := r.resolver.disambiguate(to.Address).Pod()
 	return !isPod
 }
 
@@ -53,7 +53,7 @@ func (r *Runner) hasSessionAffinity(to lang.Target) bool {
 	if !to.IsService() {
 		return false
 	}
-	svc, err := r.service(to.Address)
+	svc, err := r.resolver.service(to.Address)
 	return err == nil && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
 }
 
@@ -69,8 +69,8 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	var failed []sim.Branch
 	var first string
 	for _, branch := range b.all {
-		why := r.compare(&e, branch.Result)
-		listed := slices.ContainsFunc(e.Backends, func(w lang.Endpoint) bool { return r.isBackend(w, branch.Result) })
+		why := r.matcher.compare(&e, branch.Result)
+		listed := slices.ContainsFunc(e.Backends, func(w lang.Endpoint) bool { return r.matcher.isBackend(w, branch.Result) })
 		if why == "" && len(e.Backends) > 0 && !listed {
 			why = "it is not in the set"
 		}
@@ -97,7 +97,7 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	s.Outcome = Fail
 	s.Detail = fmt.Sprintf("at endpoint %s: %s (%d of %d endpoints fail the expectation)", r.endpointOf(failed[0]),
 		first, len(failed), len(b.all))
-	s.setReason(r.explainConnection(p.From, p.To, p.Expect, f, res, trace))
+	s.setReason(r.explainer.explainConnection(p.From, p.To, p.Expect, f, res, trace))
 	return true
 }
 
@@ -122,7 +122,7 @@ func (r *Runner) endpointOf(b sim.Branch) string {
 	if b.Backend != "" {
 		return fmt.Sprintf("%s (%s)", b.Backend, b.Endpoint)
 	}
-	for _, o := range r.list(kube.KindPod) {
+	for _, o := range r.resolver.list(kube.KindPod) {
 		pod := o.(*corev1.Pod)
 		has := slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: b.Endpoint.Addr().String()})
 		if has && !pod.Spec.HostNetwork && pod.Status.Phase == corev1.PodRunning {

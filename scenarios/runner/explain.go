@@ -19,32 +19,44 @@ import (
 	"towtank/sim/packet"
 )
 
+// explainer finds out why a step had another result than it expected. It collects the facts from the backend, and
+// package explain words the reason.
+type explainer struct {
+	tank     Tank
+	resolver *resolver
+	opts     *Options
+	fileOpts *lang.Options
+	domains  *domainState
+	// unsettled lists the changes since the last settle, oldest first.
+	unsettled []apiChange
+}
+
 // explainConnection explains a connection's unexpected result in a sentence or two, in terms of Kubernetes objects. The
 // connection either got no answer, or got an answer that the expectation e does not allow. The expectation may be nil.
-func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
+func (ex *explainer) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) failure.Reason {
 	if res.Verdict == sim.Unclosed {
-		return r.addUnsettledNote(failure.Unclosed.Of().Textf("%s answered, but %s", res.Backend, res.Note))
+		return ex.addUnsettledNote(failure.Unclosed.Of().Textf("%s answered, but %s", res.Backend, res.Note))
 	}
 	if res.Gap != nil {
 		return failure.PortClosed.Of(res.Gap.Kind, res.Gap.Field()).Textf("%s", res.Gap)
 	}
 	if !f.To.IsValid() {
-		return r.addUnsettledNote(r.explainMissingAddress(to.Address))
+		return ex.addUnsettledNote(ex.explainMissingAddress(to.Address))
 	}
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
 		if len(f.From.Addrs) > 0 {
 			return failure.NoAddress.Of().Textf("%s has only the address %s", from, f.From.Addrs[0])
 		}
-		return r.addUnsettledNote(r.explainMissingAddress(from))
+		return ex.addUnsettledNote(ex.explainMissingAddress(from))
 	}
 	if e != nil && res.Verdict == sim.OK {
-		if why := r.explainSource(f, e.Source, res); why.Found() {
+		if why := ex.explainSource(f, e.Source, res); why.Found() {
 			return why
 		}
 	}
-	x := r.connectionOf(from, to, f, trace)
-	x.Answered, x.Wanted = res.Verdict == sim.OK, r.wantedPods(e)
+	x := ex.connectionOf(from, to, f, trace)
+	x.Answered, x.Wanted = res.Verdict == sim.OK, ex.wantedPods(e)
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
 		x.Backend = res.Backend
 		if e.Want().Allows(lang.Drop) {
@@ -52,35 +64,35 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 			x.Seen = res.Source
 		}
 	}
-	if tank, ok := r.tank.(simulator); ok {
+	if tank, ok := ex.tank.(simulator); ok {
 		x.ToNoMachine = len(tank.Holders(f.To)) == 0 &&
 			!slices.ContainsFunc(tank.World.Externals(), func(h *sim.External) bool { return h.Netns().Holds(f.To) })
 		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
-			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
+			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), ex.fileOpts.ClusterCIDRs)
 		}
 	}
 	_, endsAtDeadMachine := x.End.Event.(packet.PoweredOff) // no proxy would help
-	lacksKubeProxy := !x.Answered && !endsAtDeadMachine && r.lacksKubeProxy()
+	lacksKubeProxy := !x.Answered && !endsAtDeadMachine && ex.lacksKubeProxy()
 	var why failure.Reason
-	r.tank.API(func(k *kube.Cluster) {
+	ex.tank.API(func(k *kube.Cluster) {
 		c := explain.Cluster{
-			Settings: r.fileOpts.Settings, Objects: k, LacksKubeProxy: lacksKubeProxy, Names: r.domains.received.Maybe,
+			Settings: ex.fileOpts.Settings, Objects: k, LacksKubeProxy: lacksKubeProxy, Names: ex.domains.received.Maybe,
 		}
 		why = c.Why(x)
 	})
-	return r.addUnsettledNote(why)
+	return ex.addUnsettledNote(why)
 }
 
 // noteUnserved sets failure.Details.Unserved in the step s, if the flow f failed for lack of kube-proxy. Only Go tests
 // need that, to reject a negative assertion that proves nothing.
-func (r *Runner) noteUnserved(s *Step, from lang.Address, to lang.Target, f Flow, res sim.Result) {
-	if r.opts.Live == nil || r.fileOpts.ProxyAll || res.Verdict == sim.OK || res.Cause == sim.CauseDenied {
+func (ex *explainer) noteUnserved(s *Step, from lang.Address, to lang.Target, f Flow, res sim.Result) {
+	if ex.opts.Live == nil || ex.fileOpts.ProxyAll || res.Verdict == sim.OK || res.Cause == sim.CauseDenied {
 		return
 	}
-	x := r.connectionOf(from, to, f, nil)
+	x := ex.connectionOf(from, to, f, nil)
 	var why failure.Reason
-	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyUnserved(x) })
-	if why.Found() && r.lacksKubeProxy() {
+	ex.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyUnserved(x) })
+	if why.Found() && ex.lacksKubeProxy() {
 		s.Unserved = why
 	}
 }
@@ -103,10 +115,10 @@ func explainReset(conn *trackedConn) failure.Reason {
 
 // explainWrongPacket explains why the packet bad of the stream x had another source or backend than e expects.
 // metBefore is set if earlier packets met the expectation, so that the cause is a change while the stream ran.
-func (r *Runner) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Result, metBefore bool) failure.Reason {
-	why := r.explainSource(x.flow, e.Source, bad)
+func (ex *explainer) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Result, metBefore bool) failure.Reason {
+	why := ex.explainSource(x.flow, e.Source, bad)
 	if !why.Found() && e.Backend != nil {
-		why = r.explainConnection(x.step.From, x.step.To, e, x.flow, bad, nil)
+		why = ex.explainConnection(x.step.From, x.step.To, e, x.flow, bad, nil)
 	}
 	if !metBefore || bad.At == 0 { // at the start, a stream tries every endpoint
 		return why
@@ -121,34 +133,29 @@ func (r *Runner) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Re
 
 // explainField explains why the field at path of the object o has the unexpected value got. An empty status field
 // occurs in any broken cluster, so the cause includes the conditions of an Egress.
-func (r *Runner) explainField(o runtime.Object, path, got string) failure.Reason {
+func (ex *explainer) explainField(o runtime.Object, path, got string) failure.Reason {
 	why := failure.Reason{Cause: failure.FieldMismatch.Of(path, got)}
 	if eg, isEgress := o.(*v1beta1.Egress); isEgress {
-		problems := r.addressProblems(eg)
+		problems := ex.resolver.addressProblems(eg)
 		why.Cause = failure.FieldMismatch.Of(path, got, problems.Cause)
 		if problems.Text != "" {
 			why.Text = "Egress " + eg.Name + " reports" + problems.Text
 		} else {
-			why.Text = r.graceNote(eg)
+			why.Text = ex.graceNote(eg)
 		}
 	}
-	return r.addUnsettledNote(why)
-}
-
-func (r *Runner) addressProblems(eg *v1beta1.Egress) (why failure.Reason) {
-	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).AddressProblems(eg) })
-	return why
+	return ex.addUnsettledNote(why)
 }
 
 // explainSource explains why a packet of the flow f arrived with another source than the Egress IP that want names. It
 // returns no reason if want is nil, is met, or names no Egress IP.
-func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.Result) (why failure.Reason) {
+func (ex *explainer) explainSource(f Flow, want *lang.Match[lang.Address], res sim.Result) (why failure.Reason) {
 	if want == nil || want.Not || !res.Arrived {
 		return failure.Reason{}
 	}
 	var wanted []netip.Addr
 	for _, a := range want.Of {
-		ips, _ := r.addresses(a) // an expression without an address matches no source
+		ips, _ := ex.resolver.addresses(a) // an expression without an address matches no source
 		wanted = append(wanted, ips...)
 	}
 	if slices.Contains(wanted, res.Source) {
@@ -156,12 +163,12 @@ func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.R
 	}
 	x := explain.Connection{From: f.From.Name, To: netip.AddrPortFrom(f.To, f.Port), Seen: res.Source}
 	for _, ip := range wanted {
-		r.tank.API(func(k *kube.Cluster) {
-			c := explain.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress, NoSNAT: r.fileOpts.NoSNAT}
+		ex.tank.API(func(k *kube.Cluster) {
+			c := explain.Cluster{Objects: k, StrictEgress: ex.fileOpts.StrictEgress, NoSNAT: ex.fileOpts.NoSNAT}
 			why = c.WhyNotFrom(x, ip)
 		})
 		if why.Found() {
-			return r.addUnsettledNote(why)
+			return ex.addUnsettledNote(why)
 		}
 	}
 	return failure.Reason{}
@@ -169,25 +176,25 @@ func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.R
 
 // lacksKubeProxy reports whether the agents leave some connections to kube-proxy, although no node has its iptables
 // chains. A real cluster is assumed to run kube-proxy.
-func (r *Runner) lacksKubeProxy() bool {
-	if r.fileOpts.ProxyAll || r.opts.Backend == "cluster" {
+func (ex *explainer) lacksKubeProxy() bool {
+	if ex.fileOpts.ProxyAll || ex.opts.Backend == "cluster" {
 		return false
 	}
-	return !slices.ContainsFunc(r.tank.Nodes(), func(n Machine) bool {
-		rules, err := r.tank.Dump(n.Name, "host")
+	return !slices.ContainsFunc(ex.tank.Nodes(), func(n Machine) bool {
+		rules, err := ex.tank.Dump(n.Name, "host")
 		return err == nil && strings.Contains(rules, "KUBE-SERVICES")
 	})
 }
 
 // connectionOf converts the flow f and its packet trace to an explain.Connection, from which package explain derives
 // explanations. The trace may be empty.
-func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) explain.Connection {
+func (ex *explainer) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) explain.Connection {
 	x := explain.Connection{
 		From: from.String(), Addr: f.From.Addr(f.To.Is6()), To: netip.AddrPortFrom(f.To, f.Port),
 		Proto: explain.Protocol(to.Proto), End: endOf(trace),
 	}
 	if to.IsService() {
-		if _, proto, err := r.servicePort(to); err == nil {
+		if _, proto, err := ex.resolver.servicePort(to); err == nil {
 			x.Proto = explain.Protocol(proto)
 		}
 	}
@@ -195,18 +202,18 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 		x.Proto = ""
 	}
 	if i := slices.IndexFunc(trace, func(l TraceLine) bool {
-		_, err := r.node(lang.NodeRef{Name: l.Node})
+		_, err := ex.resolver.node(lang.NodeRef{Name: l.Node})
 		return err == nil
 	}); i >= 0 {
 		x.Node = trace[i].Node
 	}
-	if n, err := r.node(from.Node); from.Node.Name != "" && err == nil {
+	if n, err := ex.resolver.node(from.Node); from.Node.Name != "" && err == nil {
 		x.Node = n.Name
 	}
 	if p, ok := from.Pod(); ok {
-		if key, err := r.podKey(p); err == nil {
+		if key, err := ex.resolver.podKey(p); err == nil {
 			x.From = key
-			x.Node = r.nodeOf(key)
+			x.Node = ex.nodeOf(key)
 		}
 	}
 	return x
@@ -214,17 +221,17 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 
 // explainMissingAddress returns a sentence that says that the address expression addr resolves to no IP address. For a
 // Pod without an IP, or on a node that is off, the sentence gives the reason.
-func (r *Runner) explainMissingAddress(addr lang.Address) failure.Reason {
+func (ex *explainer) explainMissingAddress(addr lang.Address) failure.Reason {
 	why := failure.NoAddress.Of().Textf("has no address")
 	if ref, ok := addr.Pod(); ok {
-		key, _ := r.podKey(ref)
-		if tank, ok := r.tank.(simulator); ok {
-			if n := tank.World.Node(r.nodeOf(key)); n != nil && !n.Up() {
+		key, _ := ex.resolver.podKey(ref)
+		if tank, ok := ex.tank.(simulator); ok {
+			if n := tank.World.Node(ex.nodeOf(key)); n != nil && !n.Up() {
 				return why.Cause.Textf("%s is on %s, which is off", addr, n.Name())
 			}
 		}
 		ns, name, _ := strings.Cut(key, "/")
-		r.tank.API(func(k *kube.Cluster) {
+		ex.tank.API(func(k *kube.Cluster) {
 			o, _ := k.Get(kube.KindPod, ns, name)
 			if pod, ok := o.(*corev1.Pod); ok && pod.Status.PodIP == "" {
 				why = (&explain.Cluster{Objects: k}).Unready(pod)
@@ -245,8 +252,8 @@ const propagationTime = 3 * time.Second
 
 // addUnsettledNote returns the given explanation, with a warning appended if a step has changed API objects since the
 // last settle step, and less than propagationTime ago. Nodes may not have seen such a change yet.
-func (r *Runner) addUnsettledNote(explanation failure.Reason) failure.Reason {
-	recent := slices.IndexFunc(r.unsettled, func(c apiChange) bool { return r.tank.Now()-c.at < propagationTime })
+func (ex *explainer) addUnsettledNote(explanation failure.Reason) failure.Reason {
+	recent := slices.IndexFunc(ex.unsettled, func(c apiChange) bool { return ex.tank.Now()-c.at < propagationTime })
 	if recent < 0 {
 		return explanation
 	}
@@ -255,12 +262,12 @@ func (r *Runner) addUnsettledNote(explanation failure.Reason) failure.Reason {
 	}
 	explanation.Cause.Unsettled = true
 	explanation.Text += fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
-		r.unsettled[recent].line)
+		ex.unsettled[recent].line)
 	return explanation
 }
 
 // wantedPods returns the namespace/name of each Pod that the expectation e names as a backend that should answer.
-func (r *Runner) wantedPods(e *lang.Expect) []string {
+func (ex *explainer) wantedPods(e *lang.Expect) []string {
 	if e == nil {
 		return nil
 	}
@@ -271,7 +278,7 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	var out []string
 	for _, w := range ends {
 		if p, ok := w.Pod(); ok {
-			if key, err := r.podKey(p); err == nil {
+			if key, err := ex.resolver.podKey(p); err == nil {
 				out = append(out, key)
 			}
 		}
@@ -281,8 +288,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 
 // nodeOf returns the name of the node of the Pod whose namespace/name is key. It returns "" if the Pod does not exist
 // or is not scheduled.
-func (r *Runner) nodeOf(key string) string {
-	if pod := r.pod(key); pod != nil {
+func (ex *explainer) nodeOf(key string) string {
+	if pod := ex.resolver.pod(key); pod != nil {
 		return pod.Spec.NodeName
 	}
 	return ""
@@ -332,4 +339,14 @@ func isFlooded(trace []TraceLine, l TraceLine) bool {
 		also, ok := other.Event.(packet.Switched)
 		return ok && other.Node == l.Node && also.Frame == sent.Frame && also.Port != sent.Port
 	})
+}
+
+// denial evaluates the network policies in the Kubernetes API for the connection f. It sends no packets.
+func (ex *explainer) denial(from lang.Address, to lang.Target, f Flow) (d explain.Denial) {
+	x := ex.connectionOf(from, to, f, nil)
+	ex.tank.API(func(k *kube.Cluster) {
+		c := explain.Cluster{Objects: k, NetworkPolicy: ex.fileOpts.NetworkPolicy}
+		d = c.Denial(x, ex.domains.received.Maybe)
+	})
+	return d
 }

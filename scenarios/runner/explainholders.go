@@ -14,17 +14,17 @@ import (
 )
 
 // explainHolders explains why the address ip is configured on the nodes that have it now, and not on other nodes.
-func (r *Runner) explainHolders(ip netip.Addr) (why failure.Reason) {
-	held := r.describeHolders(ip)
-	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyHeld(held) })
-	return r.addUnsettledNote(why)
+func (ex *explainer) explainHolders(ip netip.Addr) (why failure.Reason) {
+	held := ex.describeHolders(ip)
+	ex.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyHeld(held) })
+	return ex.addUnsettledNote(why)
 }
 
 // graceNote returns a sentence if agentGrace delays the failover of an address of the Egress, and otherwise "".
-func (r *Runner) graceNote(eg *v1beta1.Egress) string {
+func (ex *explainer) graceNote(eg *v1beta1.Egress) string {
 	for _, text := range eg.IPs() {
 		if ip, err := netip.ParseAddr(text); err == nil {
-			if note := r.describeHolders(ip).GraceNote(); note != "" {
+			if note := ex.describeHolders(ip).GraceNote(); note != "" {
 				return note
 			}
 		}
@@ -33,9 +33,9 @@ func (r *Runner) graceNote(eg *v1beta1.Egress) string {
 }
 
 // describeHolders returns the nodes that have the address ip. In the simulator, it adds the faults of all nodes.
-func (r *Runner) describeHolders(ip netip.Addr) explain.Held {
-	held := explain.Held{IP: ip, By: r.tank.Holders(ip), Failback: r.fileOpts.Failback, Faults: map[string]string{}}
-	tank, isSimulated := r.tank.(simulator)
+func (ex *explainer) describeHolders(ip netip.Addr) explain.Held {
+	held := explain.Held{IP: ip, By: ex.tank.Holders(ip), Failback: ex.fileOpts.Failback, Faults: map[string]string{}}
+	tank, isSimulated := ex.tank.(simulator)
 	if !isSimulated {
 		return held
 	}

@@ -20,11 +20,11 @@ func (s simulator) Forge(from, pod Machine, v6 bool) (bool, error) {
 }
 
 func (r *Runner) forge(t lang.Forge, s *Step) error {
-	from, err := r.source(t.From)
+	from, err := r.resolver.source(t.From)
 	if err != nil {
 		return r.failOrAbort(s, err)
 	}
-	key, err := r.podKey(t.Pod)
+	key, err := r.resolver.podKey(t.Pod)
 	if err != nil {
 		return r.failOrAbort(s, err)
 	}
@@ -55,7 +55,7 @@ func (r *Runner) forge(t lang.Forge, s *Step) error {
 		return nil
 	}
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(t.Expect), "expect ")}
-	if why := r.compare(t.Expect, got); why != "" {
+	if why := r.matcher.compare(t.Expect, got); why != "" {
 		s.fail("%s", why)
 		s.Trace = steps
 	}

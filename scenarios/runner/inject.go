@@ -12,7 +12,7 @@ import (
 // through a port, or changed a neighbour entry. Otherwise it is drop.
 func (r *Runner) inject(st lang.Step, s *Step) error {
 	t := st.(lang.Inject)
-	src, err := r.source(t.From)
+	src, err := r.resolver.source(t.From)
 	if err != nil {
 		return r.failOrAbort(s, err)
 	}
@@ -44,7 +44,7 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 	}
 	res.Result.Verdict = got
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(t.Expect), "expect ")}
-	if why := r.compare(t.Expect, res.Result); why != "" {
+	if why := r.matcher.compare(t.Expect, res.Result); why != "" {
 		s.fail("%s", why)
 		s.Trace = steps
 	}

@@ -39,7 +39,7 @@ func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
 		})
 	case lang.ExpectObjects:
 		var err error
-		if t.Unit, err = r.resolveObject(t.Unit); err != nil {
+		if t.Unit, err = r.resolver.resolveObject(t.Unit); err != nil {
 			return err
 		}
 		return r.forEachNode(t.Node, func(node string) error {
@@ -69,14 +69,14 @@ func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
 			return nil
 		})
 	case lang.Trace:
-		f, err := r.flow(t.From, t.To, t.Flow)
+		f, err := r.resolver.flow(t.From, t.To, t.Flow)
 		if err != nil {
 			return r.failOrAbort(s, err)
 		}
 		s.Outcome = Info
 		s.Got, s.Trace = r.trace(f)
 		if verdict := sim.Verdict(s.Got.Verdict); verdict != "" && verdict != sim.OK {
-			s.setReason(r.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace))
+			s.setReason(r.explainer.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace))
 		}
 		return nil
 	case lang.Get:
@@ -107,14 +107,14 @@ func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	if !t.On.IsZero() {
 		return r.showService(t, s)
 	}
-	if t.Object, err = r.resolveObject(t.Object); err != nil {
+	if t.Object, err = r.resolver.resolveObject(t.Object); err != nil {
 		return err
 	}
-	list := r.list(kind)
+	list := r.resolver.list(kind)
 	if t.Object.Name != "" {
-		o, err := r.get(kind, t.Object.Namespace, t.Object.Name)
+		o, err := r.resolver.get(kind, t.Object.Namespace, t.Object.Name)
 		if err != nil {
-			return callErrorf("%w%s", err, r.spellingHint(kind, t.Object.String()))
+			return callErrorf("%w%s", err, r.resolver.spellingHint(kind, t.Object.String()))
 		}
 		list = []runtime.Object{o}
 	}
@@ -141,13 +141,13 @@ func (r *Runner) showObjects(t lang.Get, s *Step) error {
 
 // showService runs a get step that has the option on=NODE. It prints how the agent of that node implements a Service.
 func (r *Runner) showService(t lang.Get, s *Step) error {
-	node, err := r.node(t.On)
+	node, err := r.resolver.node(t.On)
 	if err != nil {
 		return asInvalidStep(err)
 	}
 	var client netip.Addr
 	if t.From != (lang.Address{}) {
-		ips, err := r.addresses(t.From)
+		ips, err := r.resolver.addresses(t.From)
 		if err != nil {
 			return asInvalidStep(err)
 		}
@@ -158,7 +158,7 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 		return asInvalidStep(err)
 	}
 	if len(svc.Objects) == 0 {
-		hint := r.spellingHint(kube.KindService, t.Object.String())
+		hint := r.resolver.spellingHint(kube.KindService, t.Object.String())
 		return callErrorf("%s has no Service %s%s", node.Name, t.Object, hint)
 	}
 	var b strings.Builder
@@ -209,7 +209,7 @@ func expectationOf(st lang.Step) map[string]string {
 // forEachNode calls the given function with the name of the node that ref refers to. If ref is *, it calls the function
 // for every node, and stops at the first error.
 func (r *Runner) forEachNode(ref lang.NodeRef, look func(node string) error) error {
-	list, err := r.nodesOf(ref)
+	list, err := r.resolver.nodesOf(ref)
 	if err != nil {
 		return invalidStepError{err}
 	}
@@ -226,7 +226,7 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 	s.Want = map[string]string{"node": t.Nodes()}
 	s.Got.Value = strings.Join(holders, ",")
 	if len(holders) > 0 {
-		defer r.keepNode(t.As, holders[0]) // afterwards, because the step may compare with the name's last node
+		defer r.resolver.keepNode(t.As, holders[0]) // afterwards, because the step may compare with the name's last node
 	}
 	var names []string
 	var unresolved error
@@ -243,7 +243,7 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 			}
 			names = append(names, "exactly one node")
 		default:
-			n, err := r.node(of)
+			n, err := r.resolver.node(of)
 			if err != nil {
 				unresolved = errors.Join(unresolved, err)
 				continue
@@ -258,7 +258,7 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 		return invalidStepError{unresolved}
 	}
 	s.fail("want %s to hold %s, got: %s", strings.Join(names, " or "), t.IP, orNobody(holders))
-	s.setReason(r.explainHolders(t.IP))
+	s.setReason(r.explainer.explainHolders(t.IP))
 	return nil
 }
 
@@ -279,7 +279,7 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 			return invalidStepError{err}
 		}
 	}
-	if t.Object, err = r.resolveObject(t.Object); err != nil {
+	if t.Object, err = r.resolver.resolveObject(t.Object); err != nil {
 		return err
 	}
 	objs := r.objectsNamed(k, t.Object)
@@ -301,7 +301,7 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 				}
 				why = fmt.Sprintf("want %s%s%s, got %q", f.Path, op, strings.Join(f.Of, "|"), got)
 				if !reason.Found() {
-					reason = r.explainField(o, f.Path, got)
+					reason = r.explainer.explainField(o, f.Path, got)
 				}
 				break
 			}
@@ -331,9 +331,9 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 
 func (r *Runner) objectsNamed(k kube.Kind, ref lang.ObjectRef) []runtime.Object {
 	if ref.Name == "*" {
-		return r.list(k)
+		return r.resolver.list(k)
 	}
-	o, err := r.get(k, ref.Namespace, ref.Name)
+	o, err := r.resolver.get(k, ref.Namespace, ref.Name)
 	if err != nil {
 		return nil // the caller reports a missing object as a failed expectation
 	}
@@ -345,7 +345,7 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	if err != nil {
 		return invalidStepError{err}
 	}
-	if t.Object, err = r.resolveObject(t.Object); err != nil {
+	if t.Object, err = r.resolver.resolveObject(t.Object); err != nil {
 		return err
 	}
 	n := 0
@@ -377,7 +377,7 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 
 func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 	var err error
-	if t.Unit, err = r.resolveObject(t.Unit); err != nil {
+	if t.Unit, err = r.resolver.resolveObject(t.Unit); err != nil {
 		return err
 	}
 	var matchUnits func([]string) bool

@@ -29,7 +29,7 @@ func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 	case lang.NamespaceTerminate:
 		return asRejected(r.withAPI(func(k *kube.Cluster) error { return k.TerminateNamespace(t.Name) }))
 	case lang.NodeDrain:
-		n, err := r.node(t.Node)
+		n, err := r.resolver.node(t.Node)
 		if err != nil {
 			return asInvalidStep(err)
 		}
@@ -43,7 +43,7 @@ func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 // shutDown runs a graceful node shutdown in the kubelet's order: the Node reports it, the ordinary Pods end, and then
 // the critical Pods end, which are the agent and Open vSwitch. The machine powers off some time later.
 func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
-	n, err := r.node(t.Node)
+	n, err := r.resolver.node(t.Node)
 	if err != nil {
 		return asInvalidStep(err)
 	}
@@ -72,7 +72,7 @@ func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 func (r *Runner) awaitPodTermination(node string, s *Step) error {
 	for range shutdownGracePeriod / shutdownPollInterval {
 		terminating := false
-		for _, o := range r.list(kube.KindPod) {
+		for _, o := range r.resolver.list(kube.KindPod) {
 			pod := o.(*corev1.Pod)
 			terminating = terminating || (pod.Spec.NodeName == node && pod.DeletionTimestamp != nil)
 		}
@@ -115,7 +115,7 @@ func (r *Runner) checkJoin(t lang.NodeJoin) error {
 			other, err := netip.ParsePrefix(text)
 			return err == nil && other.Overlaps(cidr)
 		}
-		for _, o := range r.list(kube.KindNode) {
+		for _, o := range r.resolver.list(kube.KindNode) {
 			switch node := o.(*corev1.Node); {
 			case node.Name != t.Name && slices.ContainsFunc(node.Spec.PodCIDRs, overlaps):
 				return callErrorf("podCIDR: found %s, which Node %s still has", cidr, node.Name)

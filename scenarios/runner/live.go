@@ -43,19 +43,19 @@ func (l *Live) Holders(ip netip.Addr) []string {
 }
 
 // WhyHeld explains, in terms of Kubernetes objects, why the address ip is on the nodes that have it now.
-func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip).Text }
+func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainer.explainHolders(ip).Text }
 
 // Addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
-func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
+func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.resolver.addresses(a) }
 
 // Denial evaluates the network policies in the Kubernetes API for the connection of probe p. The result describes
 // whether they deny the connection. Denial sends no packets.
 func (l *Live) Denial(p lang.Probe) (d explain.Denial, err error) {
-	f, err := l.r.flow(p.From, p.To, p.Flow)
+	f, err := l.r.resolver.flow(p.From, p.To, p.Flow)
 	if err != nil {
 		return d, err
 	}
-	return l.r.denial(p.From, p.To, f), nil
+	return l.r.explainer.denial(p.From, p.To, f), nil
 }
 
 // Report returns the backend's summary of the run so far.

@@ -30,7 +30,7 @@ func (r *Runner) applyFile(in *lang.Instance, t lang.Apply, s *Step) error {
 	if lost := lostObjects(parts); lost != nil {
 		err = errors.Join(lost, err)
 	}
-	r.checkApplied(t, data, results, err)
+	r.subjects.checkApplied(t, data, results, err)
 	r.checkSubdirectories(parts, manifest.SkippedDirectories(data))
 	return checkAPIResult(s, t.Expect, err)
 }

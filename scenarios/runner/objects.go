@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -26,32 +23,10 @@ func (r *Runner) withAPI(f func(k *kube.Cluster) error) (err error) {
 	return err
 }
 
-// get reads an object from the Kubernetes API.
-func (r *Runner) get(kind kube.Kind, namespace, name string) (o runtime.Object, err error) {
-	r.tank.API(func(k *kube.Cluster) { o, err = k.Get(kind, namespace, name) })
-	return o, err
-}
-
-func (r *Runner) list(kind kube.Kind) (list []runtime.Object) {
-	r.tank.API(func(k *kube.Cluster) { list = k.List(kind) })
-	return list
-}
-
-// pod returns the Pod with the key namespace/name, or nil if it does not exist.
-func (r *Runner) pod(key string) *corev1.Pod {
-	ns, name, _ := strings.Cut(key, "/")
-	o, err := r.get(kube.KindPod, ns, name)
-	if err != nil {
-		return nil
-	}
-	pod, _ := o.(*corev1.Pod)
-	return pod
-}
-
 // changeKeys sets and removes labels of the node that ref refers to. If isAnnotation is true, it changes the node's
 // annotations instead.
 func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, isAnnotation bool) error {
-	n, err := r.node(ref)
+	n, err := r.resolver.node(ref)
 	if err != nil {
 		return err
 	}
@@ -89,7 +64,7 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 		if err != nil {
 			return asInvalidStep(err)
 		}
-		o, err := r.resolveObject(t.Object)
+		o, err := r.resolver.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
@@ -99,7 +74,7 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 		if err != nil {
 			return asInvalidStep(err)
 		}
-		o, err := r.resolveObject(t.Object)
+		o, err := r.resolver.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
@@ -122,7 +97,7 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 
 // setUnschedulable cordons or uncordons a node.
 func (r *Runner) setUnschedulable(ref lang.NodeRef, isUnschedulable bool) error {
-	n, err := r.node(ref)
+	n, err := r.resolver.node(ref)
 	if err != nil {
 		return asInvalidStep(err)
 	}
@@ -179,7 +154,7 @@ func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 // ensureNamespace creates the Namespace of a namespace step, or adds the labels if the Namespace exists.
 func (r *Runner) ensureNamespace(t lang.Namespace) error {
 	labels := keyValues(t.Labels)
-	if _, err := r.get(kube.KindNamespace, "", t.Name); err != nil {
+	if _, err := r.resolver.get(kube.KindNamespace, "", t.Name); err != nil {
 		return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return k.CreateNamespace(t.Name, labels) }))
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": labels}})

@@ -14,11 +14,11 @@ import (
 func (r *Runner) opinionOf(st lang.Step) failure.Opinion {
 	switch st := st.(type) {
 	case lang.Probe:
-		if f, err := r.flow(st.From, st.To, st.Flow); err == nil && st.Expect != nil {
+		if f, err := r.resolver.flow(st.From, st.To, st.Flow); err == nil && st.Expect != nil {
 			return r.opinionOfFlow(f, *st.Expect, st.Count <= 1 && f.SPort == 0)
 		}
 	case lang.Open:
-		if f, err := r.flow(st.From, st.To, st.Flow); err == nil {
+		if f, err := r.resolver.flow(st.From, st.To, st.Flow); err == nil {
 			return r.opinionOfFlow(f, *cmp.Or(st.Expect, &lang.Expect{Verdict: lang.OK}), f.SPort == 0)
 		}
 	case lang.Send:
@@ -33,7 +33,7 @@ func (r *Runner) opinionOf(st lang.Step) failure.Opinion {
 // if the step has opened one connection from an unused port. Only then does the model predict the step itself.
 func (r *Runner) opinionOfFlow(f Flow, e lang.Expect, isNew bool) failure.Opinion {
 	tank, simulated := r.tank.(simulator)
-	if !simulated || tank.checker == nil || len(r.unsettled) > 0 {
+	if !simulated || tank.checker == nil || len(r.explainer.unsettled) > 0 {
 		return failure.CannotTell
 	}
 	flow, err := tank.flow(f)
@@ -50,7 +50,7 @@ func (r *Runner) opinionOfFlow(f Flow, e lang.Expect, isNew bool) failure.Opinio
 	}
 	meeting := 0
 	for _, res := range allowed {
-		if r.compare(&predictable, res) == "" {
+		if r.matcher.compare(&predictable, res) == "" {
 			meeting++
 		}
 	}
@@ -84,7 +84,7 @@ func (r *Runner) repeatFailure(f Flow, e *lang.Expect) repetition {
 		switch {
 		case err != nil:
 			return notRepeated
-		case r.compare(e, res) == "":
+		case r.matcher.compare(e, res) == "":
 			continue // another connection may reach another endpoint
 		case len(r.tank.Invariants().Probed(f, res)) > 0:
 			return violatesInvariant

@@ -54,8 +54,8 @@ func (r *Runner) explainOutagesOf(x *trackedStream, stream simStream) {
 			return
 		}
 		// A stream is meant to see the cluster before it has settled, so that is no part of the explanation.
-		defer func(unsettled []apiChange) { r.unsettled = unsettled }(r.unsettled)
-		r.unsettled = nil
+		defer func(unsettled []apiChange) { r.explainer.unsettled = unsettled }(r.explainer.unsettled)
+		r.explainer.unsettled = nil
 		probe := lang.Probe{From: x.step.From, To: x.step.To, Flow: x.step.Flow}
 		x.whyByOutage[r.tank.Now()-x.began] = r.findLostConnection(probe).Why
 	}

@@ -15,7 +15,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	var last Flow
 	var branches flowBranches
 	for i := range count {
-		f, err := r.flow(p.From, p.To, p.Flow)
+		f, err := r.resolver.flow(p.From, p.To, p.Flow)
 		// A probe to a Pod without an address is not an error. It gets no answer, like a probe to an unused address.
 		if err != nil && !errors.Is(err, errNoAddress) {
 			return r.failOrAbort(s, err)
@@ -47,15 +47,15 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	if p.As != "" {
 		final := results[len(results)-1]
 		// The expectation may refer to an earlier probe of the same name.
-		defer func() { r.lastBackends[p.As] = &backendRef{final.Backend, final.Port} }()
+		defer func() { r.resolver.lastBackends[p.As] = &backendRef{final.Backend, final.Port} }()
 	}
-	bad := r.checkResults(s, p.Expect, results)
+	bad := r.matcher.checkResults(s, p.Expect, results)
 	sent := dialled{from: p.From, to: p.To, flow: last, results: results}
 	if p.Expect != nil && p.Expect.Denied && s.Outcome != Fail {
 		r.checkDenied(s, sent)
 	}
-	r.checkSubject(s, sent, p.Expect)
-	r.noteUnserved(s, p.From, p.To, last, results[bad])
+	r.subjects.checkSubject(s, sent, p.Expect)
+	r.explainer.noteUnserved(s, p.From, p.To, last, results[bad])
 	s.Got.Verdicts = map[string]int{}
 	for _, res := range results {
 		s.Got.Verdicts[string(res.Verdict)]++
@@ -63,11 +63,11 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	if len(branches.all) > 0 && r.checkBranches(s, p, last, branches) {
 		return nil
 	}
-	r.checkLuck(s, p.Expect, results[bad], branches)
+	r.subjects.checkLuck(s, p.Expect, results[bad], branches)
 	failedUnchecked := p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes
 	if s.Outcome == Fail || failedUnchecked {
 		r.traceFailure(s, last, results[bad])
-		s.setReason(r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace))
+		s.setReason(r.explainer.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace))
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 // skipped and returns true. It also records the reason under the connection's name, so that later steps that use the
 // name are skipped too.
 func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow) bool {
-	delete(r.skipReasons, name)
+	delete(r.resolver.skipReasons, name)
 	if r.opts.Cannot == nil {
 		return false
 	}
@@ -85,7 +85,7 @@ func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow
 		return false
 	}
 	if name != "" {
-		r.skipReasons[name] = why
+		r.resolver.skipReasons[name] = why
 	}
 	s.skip(why)
 	return true

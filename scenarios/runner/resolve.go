@@ -9,17 +9,44 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/lib/spelling"
+	"towtank/scenarios/judge/explain"
+	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
+// resolver finds what the names in a step stand for: machines, addresses, API objects and flows.
+type resolver struct {
+	tank    Tank
+	domains *domainState
+	// lastBackends has the server that last answered each named probe or connection.
+	lastBackends map[string]*backendRef
+	// skipReasons maps the name of a skipped probe, connection or stream to the reason. Later steps that use the name
+	// are skipped too.
+	skipReasons map[string]string
+	// keptNodes maps the names that as= has given to nodes to their real names.
+	keptNodes map[string]string
+	// resolved holds what the references of the current step stand for; see Step.Resolved.
+	resolved map[string]string
+}
+
+func newResolver(domains *domainState) *resolver {
+	return &resolver{
+		domains:      domains,
+		lastBackends: map[string]*backendRef{},
+		skipReasons:  map[string]string{},
+		keptNodes:    map[string]string{},
+	}
+}
+
 // node returns the node that ref refers to. The reference is either a name or owner/IP, which means the only node that
 // has that IP now. The name "controller" is accepted too, and returns a Machine without addresses.
-func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
+func (r *resolver) node(ref lang.NodeRef) (Machine, error) {
 	name := r.realName(ref.Name)
 	if ref.Owner.IsValid() {
 		holders := r.tank.Holders(ref.Owner)
@@ -42,7 +69,7 @@ func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 }
 
 // keepNode gives a node a second name, unless that name is empty.
-func (r *Runner) keepNode(as, node string) {
+func (r *resolver) keepNode(as, node string) {
 	if as != "" {
 		r.keptNodes[as] = node
 		r.noteResolved(as, node)
@@ -50,7 +77,7 @@ func (r *Runner) keepNode(as, node string) {
 }
 
 // realName returns the node that a step has kept under the given name, or else the name itself.
-func (r *Runner) realName(name string) string {
+func (r *resolver) realName(name string) string {
 	node, isKept := r.keptNodes[name]
 	if !isKept {
 		return name
@@ -60,7 +87,7 @@ func (r *Runner) realName(name string) string {
 }
 
 // noteResolved records what a reference first stood for in the current step.
-func (r *Runner) noteResolved(reference, name string) {
+func (r *resolver) noteResolved(reference, name string) {
 	if r.resolved == nil {
 		r.resolved = map[string]string{}
 	}
@@ -70,7 +97,7 @@ func (r *Runner) noteResolved(reference, name string) {
 }
 
 // external finds an external host by name.
-func (r *Runner) external(name string) (Machine, bool) {
+func (r *resolver) external(name string) (Machine, bool) {
 	for _, x := range r.tank.Externals() {
 		if x.Name == name {
 			return x, true
@@ -88,7 +115,7 @@ func namesSuffix(names []string) string {
 }
 
 // nodesOf returns the node that ref refers to, or all nodes if ref is *.
-func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
+func (r *resolver) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	if ref.Name == lang.AllNodes {
 		return r.tank.Nodes(), nil
 	}
@@ -101,7 +128,7 @@ func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 
 // podKey returns the namespace/name of the Pod that p refers to. For the reference backend/NAME, it returns the server
 // that last answered the probe or connection called NAME. That server can also be a node (node/N) or an external host.
-func (r *Runner) podKey(p lang.PodRef) (string, error) {
+func (r *resolver) podKey(p lang.PodRef) (string, error) {
 	if p.Backend == "" {
 		return p.Namespace + "/" + p.Name, nil
 	}
@@ -122,7 +149,7 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 // disambiguate handles namespaces that are named like a keyword of the scenario language. For example, it turns
 // egress/web into a Pod address if there is no Egress "web", but there is a Pod "web" in the namespace "egress". Other
 // addresses are returned unchanged.
-func (r *Runner) disambiguate(a lang.Address) lang.Address {
+func (r *resolver) disambiguate(a lang.Address) lang.Address {
 	known := true
 	switch a.Kind {
 	case lang.AddrNode, lang.AddrGateway:
@@ -143,7 +170,7 @@ func (r *Runner) disambiguate(a lang.Address) lang.Address {
 
 // resolveObject replaces the Pod reference backend/NAME by the Pod that last answered the probe or connection called
 // NAME. It returns other references unchanged.
-func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
+func (r *resolver) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 	isConnectionName := r.lastBackends[o.Name] != nil || r.skipReasons[o.Name] != ""
 	if o.Kind != "pod" || o.Namespace != "backend" || !isConnectionName {
 		return o, nil
@@ -162,7 +189,7 @@ func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 }
 
 // source returns the Pod, node or external host that sends a step's traffic. The address a is the step's FROM argument.
-func (r *Runner) source(a lang.Address) (Machine, error) {
+func (r *resolver) source(a lang.Address) (Machine, error) {
 	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrExternal:
@@ -197,7 +224,7 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 
 // backendMachine returns the machine for key, which is node/N, the name of an external host, or a Pod's namespace/name.
 // If the Pod does not exist, the error suggests a similar name.
-func (r *Runner) backendMachine(key string) (Machine, error) {
+func (r *resolver) backendMachine(key string) (Machine, error) {
 	if name, ok := strings.CutPrefix(key, "node/"); ok {
 		if n, err := r.node(lang.NodeRef{Name: name}); err == nil || r.pod(key) == nil {
 			return n, err
@@ -218,12 +245,12 @@ func (r *Runner) backendMachine(key string) (Machine, error) {
 
 // spellingHint returns a "did you mean" suffix for an error about the unknown namespace/name in key. It suggests the
 // existing object of the given kind with the most similar name. It returns "" if no name is similar.
-func (r *Runner) spellingHint(kind kube.Kind, key string) string {
+func (r *resolver) spellingHint(kind kube.Kind, key string) string {
 	return spelling.Hint(key, r.keysOf(kind))
 }
 
 // keysOf returns the namespace/name of each object of the given kind, sorted.
-func (r *Runner) keysOf(kind kube.Kind) (known []string) {
+func (r *resolver) keysOf(kind kube.Kind) (known []string) {
 	for _, o := range r.list(kind) {
 		if m, err := meta.Accessor(o); err == nil {
 			known = append(known, m.GetNamespace()+"/"+m.GetName())
@@ -234,7 +261,7 @@ func (r *Runner) keysOf(kind kube.Kind) (known []string) {
 }
 
 // sourceAt returns the Pod, external host or node that has the address ip now.
-func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
+func (r *resolver) sourceAt(ip netip.Addr) (Machine, error) {
 	for _, o := range r.list(kube.KindPod) {
 		pod, ok := o.(*corev1.Pod)
 		if !ok || pod.Spec.HostNetwork {
@@ -261,7 +288,7 @@ func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 // bindAddress returns the source address that the sender must bind to. Binding is needed if the step's FROM argument
 // selects a gateway address, an Egress IP, or an additional address of a node or external host. Otherwise bindAddress
 // returns the zero Addr, and the sender's routes select the address.
-func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
+func (r *resolver) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
 	switch {
 	case from.Kind == lang.AddrGateway:
 		return sender.Gateway(v6)
@@ -275,7 +302,7 @@ func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.A
 	return netip.Addr{}
 }
 
-func (r *Runner) isExternal(m Machine) bool {
+func (r *resolver) isExternal(m Machine) bool {
 	return slices.ContainsFunc(r.tank.Externals(), func(x Machine) bool { return x.Name == m.Name })
 }
 
@@ -283,7 +310,7 @@ func (r *Runner) isExternal(m Machine) bool {
 var errNoAddress = errors.New("there is no address")
 
 // addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
-func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
+func (r *resolver) addresses(a lang.Address) ([]netip.Addr, error) {
 	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrIP:
@@ -384,7 +411,7 @@ func loadBalancerIPs(svc *corev1.Service) ([]netip.Addr, error) {
 	return out, nil
 }
 
-func (r *Runner) service(a lang.Address) (*corev1.Service, error) {
+func (r *resolver) service(a lang.Address) (*corev1.Service, error) {
 	o, err := r.get(kube.KindService, a.Namespace, a.Name)
 	if err != nil {
 		return nil, callErrorf("%w%s", err, r.spellingHint(kube.KindService, a.Namespace+"/"+a.Name))
@@ -395,7 +422,7 @@ func (r *Runner) service(a lang.Address) (*corev1.Service, error) {
 
 // flow resolves the source, target and options of a step to a Flow. If the error wraps errNoAddress, the Flow has a
 // sender but no destination.
-func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Flow, error) {
+func (r *resolver) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Flow, error) {
 	var f Flow
 	src, err := r.source(from)
 	if err != nil {
@@ -459,7 +486,7 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 // servicePort returns the port number and protocol to dial for a target that is a Service. The target selects one of
 // the Service's ports by name or by number, and a number that the Service lacks is used as written. A target with
 // neither is an error unless exactly one port matches.
-func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
+func (r *resolver) servicePort(to lang.Target) (uint16, string, error) {
 	svc, err := r.service(to.Address)
 	if err != nil {
 		return 0, "", err
@@ -514,7 +541,7 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 
 // statusAddresses returns the status.podIPs of the Pod whose namespace/name is key. The Runner uses these addresses for
 // a Pod that is not running.
-func (r *Runner) statusAddresses(key string) []netip.Addr {
+func (r *resolver) statusAddresses(key string) []netip.Addr {
 	pod := r.pod(key)
 	if pod == nil {
 		return nil
@@ -526,4 +553,60 @@ func (r *Runner) statusAddresses(key string) []netip.Addr {
 		}
 	}
 	return out
+}
+
+// get reads an object from the Kubernetes API.
+func (r *resolver) get(kind kube.Kind, namespace, name string) (o runtime.Object, err error) {
+	r.tank.API(func(k *kube.Cluster) { o, err = k.Get(kind, namespace, name) })
+	return o, err
+}
+
+func (r *resolver) list(kind kube.Kind) (list []runtime.Object) {
+	r.tank.API(func(k *kube.Cluster) { list = k.List(kind) })
+	return list
+}
+
+// pod returns the Pod with the key namespace/name, or nil if it does not exist.
+func (r *resolver) pod(key string) *corev1.Pod {
+	ns, name, _ := strings.Cut(key, "/")
+	o, err := r.get(kube.KindPod, ns, name)
+	if err != nil {
+		return nil
+	}
+	pod, _ := o.(*corev1.Pod)
+	return pod
+}
+
+// backendRef identifies the server that last answered a named probe or connection. Later steps refer to that server
+// with backend/NAME and same-as=NAME.
+type backendRef struct {
+	backend string // namespace/name, node/N, or the name of an external host
+	port    uint16
+}
+
+func (r *resolver) addressProblems(eg *v1beta1.Egress) (why failure.Reason) {
+	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).AddressProblems(eg) })
+	return why
+}
+
+// addressesOfDomain returns the addresses that dns steps have assigned to the domain name. It omits the filler
+// addresses that the pad option generates.
+func (r *resolver) addressesOfDomain(name string) (list []netip.Addr) {
+	for _, a := range r.domains.zone[name].Addresses {
+		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
+			list = append(list, a.Addr)
+		}
+	}
+	return list
+}
+
+// isDomain reports whether address a is a domain name that a dns step has defined. It returns false if an external host
+// has the same name.
+func (r *resolver) isDomain(a lang.Address) bool {
+	_, exists := r.domains.zone[a.Name]
+	if !exists || a.Kind != lang.AddrExternal {
+		return false
+	}
+	_, isHost := r.external(a.Name)
+	return !isHost
 }

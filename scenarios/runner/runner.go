@@ -19,23 +19,17 @@ type Runner struct {
 	opts          Options
 	observer      Observer
 	fileOpts      lang.Options
-	prefixBackend string                 // backend name that line prefixes are matched against; may be lang.SimKernel
-	tank          Tank                   // nil until the first step runs on this backend
-	keep          bool                   // set by the keep step, which disables the cleanup at the end
-	lastBackends  map[string]*backendRef // keyed by the name of a probe or connection
+	prefixBackend string // backend name that line prefixes are matched against; may be lang.SimKernel
+	tank          Tank   // nil until the first step runs on this backend
+	keep          bool   // set by the keep step, which disables the cleanup at the end
 	conns         map[string]*trackedConn
 	streamsByName map[string]*trackedStream
-	// skipReasons maps the name of a skipped probe, connection or stream to the reason. Later steps that use the name
-	// are skipped too.
-	skipReasons map[string]string
-	domains     domainState
-	failed      int
-	timedOut    int // number of failed steps with Step.TimedOut
-	steps       int
-	ended       bool
-	line        int // line number of the current step
-	// unsettled lists the changes since the last settle, oldest first.
-	unsettled []apiChange
+	domains       domainState
+	failed        int
+	timedOut      int // number of failed steps with Step.TimedOut
+	steps         int
+	ended         bool
+	line          int // line number of the current step
 	// rejections holds the errors of changes that the API server rejected. The run continues after them, but ends with
 	// an error.
 	rejections []error
@@ -46,20 +40,14 @@ type Runner struct {
 	skipped   int             // number of skipped steps
 	// checks and skippedChecks count the steps with an expectation that have run, and that were skipped.
 	checks, skippedChecks int
-	// keptNodes maps the names that as= has given to nodes to their real names.
-	keptNodes map[string]string
-	// resolved holds what the references of the current step stand for; see Step.Resolved.
-	resolved map[string]string
+
+	// The Runner runs the steps. It leaves names, comparisons and explanations to these three.
+	resolver  *resolver
+	matcher   *matcher
+	explainer *explainer
 	// subjects finds the steps that check or change nothing. It is nil if the run does not look for such steps.
 	subjects *subjects
 	notes    []Note
-}
-
-// backendRef identifies the server that last answered a named probe or connection. Later steps refer to that server
-// with backend/NAME and same-as=NAME.
-type backendRef struct {
-	backend string // namespace/name, node/N, or the name of an external host
-	port    uint16
 }
 
 // invalidStepError marks an error as a mistake in the scenario. It stops the run, with exit status 2.
@@ -125,12 +113,9 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		opts:          opts,
 		observer:      obs,
 		prefixBackend: cmp.Or(opts.Backend, "sim"),
-		lastBackends:  map[string]*backendRef{},
 		conns:         map[string]*trackedConn{},
 		streamsByName: map[string]*trackedStream{},
-		skipReasons:   map[string]string{},
 		reported:      map[reportedFailure]bool{},
-		keptNodes:     map[string]string{},
 	}
 	r.opts.Backend = r.prefixBackend
 	datapath := r.opts.datapathOf(file)
@@ -140,6 +125,9 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	r.fileOpts = file.Options(r.prefixBackend)
 	r.fileOpts.Datapath = datapath
 	r.fileOpts.Dirty = r.fileOpts.Dirty || (opts.Dirty && !file.Sets("dirty"))
+	r.resolver = newResolver(&r.domains)
+	r.matcher = &matcher{resolver: r.resolver, opts: &r.opts}
+	r.explainer = &explainer{resolver: r.resolver, opts: &r.opts, fileOpts: &r.fileOpts, domains: &r.domains}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed, Replay: opts.Replay(escape.Word(file.Name))}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
@@ -182,8 +170,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	if r.tank != nil && r.opts.Live != nil && r.opts.NoEnd {
 		r.opts.Live(&Live{r})
 	}
-	var call invalidStepError
-	if errors.As(err, &call) {
+	if _, ok := errors.AsType[invalidStepError](err); ok {
 		return end, fmt.Errorf("%w: %w", ErrCall, err)
 	}
 	return end, err
@@ -244,11 +231,11 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 			s.skip(why)
 			switch st := in.Step.(type) { // skip later steps that use this name too
 			case lang.Probe:
-				r.skipReasons[st.As] = why
+				r.resolver.skipReasons[st.As] = why
 			case lang.Open:
-				r.skipReasons[st.Name] = why
+				r.resolver.skipReasons[st.Name] = why
 			case lang.Stream:
-				r.skipReasons[st.Name] = why
+				r.resolver.skipReasons[st.Name] = why
 			}
 			r.reportSkipped(in, s)
 			return nil
@@ -256,21 +243,21 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	}
 	r.steps++
 	s.Outcome = Pass
+	r.noteRetired(in)
 	if lang.IsDeclaration(in.Step) { // it must not affect the event log
-		r.noteRetired(in)
 		r.observer.Step(s)
 		return nil
 	}
 	var began time.Duration
-	r.resolved = nil
+	r.resolver.resolved = nil
 	err := r.ensureTank()
 	if err == nil {
 		r.tank.BeginStep(fmt.Sprint(in.Line.Number), s.Text)
 		began = r.tank.Now()
 		err = r.do(in, &s)
 	}
-	s.Resolved = r.resolved
-	r.resolved = nil
+	s.Resolved = r.resolver.resolved
+	r.resolver.resolved = nil
 	if r.tank != nil {
 		s.Time = r.tank.Now()
 		for _, p := range r.tank.Problems() {
@@ -279,27 +266,24 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		}
 		r.tank.Note(fmt.Sprint(in.Line.Number), string(s.Outcome)+" "+s.Got.String())
 	}
-	var skipped skippedError
-	if errors.As(err, &skipped) {
+	if skipped, ok := errors.AsType[skippedError](err); ok {
 		s.skip(skipped.why)
 		err = nil
 	}
 	if s.Outcome == Fail && r.opts.AskModel {
 		s.Reason.Opinion = r.opinionOf(in.Step)
 	}
-	var invalid invalidStepError
-	if errors.As(err, &invalid) && r.tank != nil && r.opts.SurviveInvalidSteps {
+	if invalid, ok := errors.AsType[invalidStepError](err); ok && r.tank != nil && r.opts.SurviveInvalidSteps {
 		s.fail("%v", invalid)
 		err = nil
 	}
-	var rejection rejectedError
-	if errors.As(err, &rejection) {
+	if rejection, ok := errors.AsType[rejectedError](err); ok {
 		s.fail("%v", rejection)
 		r.rejections = append(r.rejections, r.lineError(in, rejection))
 		err = nil
 	}
 	if err != nil {
-		r.dropRound()
+		r.subjects.dropRound()
 		r.failed++
 		s.fail("%v", err)
 		r.observer.Stopped(s)
@@ -314,7 +298,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	}
 	r.followNodes(in.Step)
 	r.noteChangeInStreams(in.Step, &s, began)
-	r.afterStep(in, &s, began)
+	r.subjects.afterStep(in, &s, began)
 	if s.Outcome == Fail {
 		r.failed++
 	}
@@ -323,10 +307,10 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	}
 	r.observer.Step(s)
 	if changesAPIObjects(in.Step) {
-		r.unsettled = append(r.unsettled, apiChange{in.Line.Number, s.Time})
+		r.explainer.unsettled = append(r.explainer.unsettled, apiChange{in.Line.Number, s.Time})
 	}
 	if _, ok := in.Step.(lang.Settle); ok {
-		r.unsettled = nil
+		r.explainer.unsettled = nil
 		if !r.opts.NoInvariants {
 			r.checkInvariants()
 		}
@@ -337,8 +321,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	return nil
 }
 
-// noteRetired adds a note for each retired setting in the step that asks for another behaviour, unless the run already
-// has that note.
+// noteRetired adds the notes of lang.RetiredNotes that the run does not have yet.
 func (r *Runner) noteRetired(in *lang.Instance) {
 	for _, text := range lang.RetiredNotes(in.Step) {
 		if !slices.ContainsFunc(r.notes, func(n Note) bool { return n.Text == text }) {
@@ -355,7 +338,7 @@ func (r *Runner) reportSkipped(in *lang.Instance, s Step) {
 	if hasExpectation(in.Step) {
 		r.skippedChecks++
 	}
-	r.dropRound()
+	r.subjects.dropRound()
 	r.observer.Step(s)
 }
 
@@ -392,6 +375,9 @@ func (r *Runner) ensureTank() error {
 		return asInvalidStep(err)
 	}
 	r.tank = t
+	r.resolver.tank = t
+	r.matcher.tank = t
+	r.explainer.tank = t
 	if r.opts.judgesSubjects() {
 		r.followSubjects()
 	}
@@ -403,7 +389,7 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
 		defer tank.checker.AfterStep()
 	}
-	r.beforeStep(in.Step)
+	r.subjects.beforeStep(in.Step)
 	if proceed, err := r.lookUpTarget(in.Step, s); !proceed {
 		return err
 	}

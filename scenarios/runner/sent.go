@@ -46,7 +46,7 @@ func (r *Runner) reportFailedPacket(from lang.Address, to lang.Target, res sim.R
 func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Result, trace []TraceLine) Sent {
 	s := Sent{From: from.String(), To: to.String(), Result: res, Way: trace}
 	if res.Verdict != sim.OK {
-		s.reason = r.explainConnection(from, to, nil, f, res, trace)
+		s.reason = r.explainer.explainConnection(from, to, nil, f, res, trace)
 		s.Why = s.reason.Text
 	}
 	return s
@@ -82,7 +82,7 @@ func (l *Live) flow(p lang.Probe) (Flow, sim.Flow, error) {
 	if !ok {
 		return Flow{}, sim.Flow{}, errors.New("packets can be tried in the simulator only")
 	}
-	f, err := l.r.flow(p.From, p.To, p.Flow)
+	f, err := l.r.resolver.flow(p.From, p.To, p.Flow)
 	if err != nil && !errors.Is(err, errNoAddress) {
 		return f, sim.Flow{}, err
 	}
@@ -111,7 +111,7 @@ func (l *Live) World() *sim.World {
 
 // Dump returns the complete state of node as text, like a dump step.
 func (l *Live) Dump(node string) (string, error) {
-	n, err := l.r.node(lang.NodeRef{Name: node})
+	n, err := l.r.resolver.node(lang.NodeRef{Name: node})
 	if err != nil {
 		return "", err
 	}

@@ -18,7 +18,7 @@ import (
 func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Stream:
-		f, err := r.flow(c.From, r.firstTarget(c), c.Flow)
+		f, err := r.resolver.flow(c.From, r.firstTarget(c), c.Flow)
 		if err != nil {
 			return r.failOrAbort(s, err)
 		}
@@ -37,7 +37,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 				return err
 			}
 		}
-		r.checkStreamIsStopped(x)
+		r.subjects.checkStreamIsStopped(x)
 		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
 			// If the packet was lost by chance, the new attempt succeeds and there is nothing to explain.
@@ -46,7 +46,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		}
 	case lang.StreamStop:
 		x := r.streamsByName[c.Name]
-		if why := r.skipReasons[c.Name]; why != "" {
+		if why := r.resolver.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
@@ -59,7 +59,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		results := x.Stop()
 		r.checkStream(c, x, results, s)
 		if len(results) > 0 {
-			r.checkStreamSubject(s, x, results, c.Expect)
+			r.subjects.checkStreamSubject(s, x, results, c.Expect)
 		}
 	}
 	return nil
@@ -165,7 +165,7 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 		return
 	}
 	if lost == len(results) {
-		r.noteUnserved(s, x.step.From, x.step.To, x.flow, results[0])
+		r.explainer.noteUnserved(s, x.step.From, x.step.To, x.flow, results[0])
 	}
 	e := c.Expect
 	if e == nil {
@@ -204,11 +204,11 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 			continue
 		}
 		b.Verdict = sim.OK // a lost reply was already counted above
-		why := r.compare(ofEach, b)
+		why := r.matcher.compare(ofEach, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)
 			if s.Why == "" {
-				s.setReason(r.explainWrongPacket(x, ofEach, b, metBefore))
+				s.setReason(r.explainer.explainWrongPacket(x, ofEach, b, metBefore))
 			}
 			return
 		}

@@ -13,9 +13,18 @@ import (
 // A step that passes must have had a subject; see package subject. This file connects the Runner to that package. The
 // files subjectactions.go, subjecttraffic.go, subjectstream.go and subjectstate.go say when a step has no subject.
 
-// subjects holds what the Runner needs to find steps without a subject.
+// subjects finds the steps that checked or changed nothing, and records them in its Ledger. The Runner reports each
+// step to it. The methods that the Runner calls do nothing if the receiver is nil.
 type subjects struct {
 	*subject.Ledger
+	tank      Tank
+	resolver  *resolver
+	matcher   *matcher
+	explainer *explainer
+	file      *lang.File
+	fileOpts  *lang.Options
+	instances []lang.Instance
+
 	history    *subject.History
 	conditions *subject.Conditions
 	selectors  subject.Selectors
@@ -62,7 +71,16 @@ func (o *Options) judgesSubjects() bool {
 
 // followSubjects starts to record whether steps have a subject. The backend must exist.
 func (r *Runner) followSubjects() {
-	x := &subjects{Ledger: &subject.Ledger{}}
+	x := &subjects{
+Ledger: &subject.Ledger{},
+tank: r.tank,
+resolver: r.resolver,
+matcher: r.matcher,
+explainer: r.explainer,
+file: r.file,
+fileOpts: &r.fileOpts,
+instances: r.instances,
+}
 	r.tank.API(func(k *kube.Cluster) { x.history = subject.NewHistory(k) })
 	x.conditions = subject.NewConditions(x.history)
 	x.appliedDirectories = map[string]bool{}
@@ -82,7 +100,7 @@ func (l *Live) Subjects() *subject.Ledger {
 // History returns the record of the objects that have existed since the first call of Subjects.
 func (l *Live) History() *subject.History {
 	l.Subjects()
-	l.r.recordMachines()
+	l.r.subjects.recordMachines()
 	return l.r.subjects.history
 }
 
@@ -105,18 +123,17 @@ func (x *subjects) recordChange(step lang.Step, line int, at time.Duration) {
 // Verdicts judges the steps so far, and returns a verdict for each call without a subject. It stops the streams.
 func (l *Live) Verdicts() []subject.Verdict {
 	l.r.stopStreams()
-	return l.r.verdicts()
+	return l.r.subjects.verdicts(l.r.checks > 0)
 }
 
-func (r *Runner) recordMachines() {
-	for _, m := range slices.Concat(r.tank.Nodes(), r.tank.Externals()) {
-		r.subjects.history.AddAddresses(slices.Concat(m.Addrs, m.Gateways)...)
+func (x *subjects) recordMachines() {
+	for _, m := range slices.Concat(x.tank.Nodes(), x.tank.Externals()) {
+		x.history.AddAddresses(slices.Concat(m.Addrs, m.Gateways)...)
 	}
 }
 
 // beforeStep collects the facts that the step is about to change.
-func (r *Runner) beforeStep(step lang.Step) {
-	x := r.subjects
+func (x *subjects) beforeStep(step lang.Step) {
 	if x == nil {
 		return
 	}
@@ -124,36 +141,35 @@ func (r *Runner) beforeStep(step lang.Step) {
 	x.changedAPI = false
 	switch st := step.(type) {
 	case lang.Fail, lang.NodeRemove:
-		r.countFaults()
+		x.countFaults()
 	case lang.NodeDown:
-		r.checkStandby(st.Node)
+		x.checkStandby(st.Node)
 	case lang.NodeShutdown:
-		r.checkStandby(st.Node)
-		if n, err := r.node(st.Node); err == nil && x.conditions.IsOff(n.Name) {
+		x.checkStandby(st.Node)
+		if n, err := x.resolver.node(st.Node); err == nil && x.conditions.IsOff(n.Name) {
 			x.Lacks(subject.WrongState.Textf("%s is already off", n.Name))
 		}
 	case lang.PodReady:
-		r.checkReadiness(st)
+		x.checkReadiness(st)
 	case lang.NodeUp, lang.NodeChange:
-		r.recordMachines()
+		x.recordMachines()
 	}
 	if sendsPackets(step) {
 		x.conditions.Active()
 	}
 	if letsTimePass(step) || hasExpectation(step) {
-		r.tank.API(x.selectors.Update)
+		x.tank.API(x.selectors.Update)
 	}
 }
 
 // afterStep ends the round of a step that has run. It fails s if a pass would contradict the manual.
-func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
-	x := r.subjects
+func (x *subjects) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 	if x == nil {
 		return
 	}
 	step := identify(in, s)
-	r.checkAction(in.Step, step)
-	r.checkState(in.Step, s)
+	x.checkAction(in.Step, step)
+	x.checkState(in.Step, s)
 	if v, found := x.Contradiction(); found && s.Outcome != Fail {
 		s.failFor(v)
 	}
@@ -161,7 +177,7 @@ func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 	x.EndRound(step)
 
 	if letsTimePass(in.Step) {
-		if _, runsEvents := in.Step.(lang.StepEvents); runsEvents || r.tank.Now() > began { // settle may do nothing
+		if _, runsEvents := in.Step.(lang.StepEvents); runsEvents || x.tank.Now() > began { // settle may do nothing
 			x.conditions.Active()
 		}
 		x.unseenChange = change{}
@@ -169,7 +185,7 @@ func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 		x.standbys.TimePasses()
 	}
 	if _, isHost := in.Step.(lang.Host); isHost || letsTimePass(in.Step) {
-		r.lookForAbsentTexts()
+		x.lookForAbsentTexts()
 	}
 	if _, isSettle := in.Step.(lang.Settle); isSettle {
 		x.isSettled = true
@@ -188,9 +204,9 @@ func identify(in *lang.Instance, s *Step) subject.Step {
 }
 
 // dropRound forgets what a step has reported that did not run to its end.
-func (r *Runner) dropRound() {
-	if r.subjects != nil {
-		r.subjects.DropRound()
+func (x *subjects) dropRound() {
+	if x != nil {
+		x.DropRound()
 	}
 }
 
@@ -202,21 +218,20 @@ func (s *Step) failFor(v subject.Verdict) {
 	s.NoSubject = string(v.Reason)
 }
 
-// verdicts judges all steps so far. The streams must have stopped.
-func (r *Runner) verdicts() []subject.Verdict {
-	x := r.subjects
+// verdicts judges all steps so far. The streams must have stopped. hasChecks is set if any step had an expectation.
+func (x *subjects) verdicts(hasChecks bool) []subject.Verdict {
 	if x == nil {
 		return nil
 	}
-	r.countFaults()
-	r.recordMachines()
-	r.tank.API(x.selectors.Update)
+	x.countFaults()
+	x.recordMachines()
+	x.tank.API(x.selectors.Update)
 	verdicts := x.Judge()
-	if f := r.excusedLoss(); f.Found() && !x.firstHostCommand.NoOp {
+	if f := x.excusedLoss(hasChecks); f.Found() && !x.firstHostCommand.NoOp {
 		verdicts = append(verdicts, x.VerdictOf(x.firstHostCommand, "", f))
 	}
-	for _, m := range unusedManifests(r.file, r.instances) {
-		step := subject.Step{Line: m.Number, Index: len(r.instances), Text: "-- " + m.Name + " --"}
+	for _, m := range unusedManifests(x.file, x.instances) {
+		step := subject.Step{Line: m.Number, Index: len(x.instances), Text: "-- " + m.Name + " --"}
 		verdicts = append(verdicts, x.VerdictOf(step, "", subject.NeverApplied.Textf("no line applies %s", m.Name)))
 	}
 	return verdicts
@@ -224,7 +239,7 @@ func (r *Runner) verdicts() []subject.Verdict {
 
 // judgeSubjects fails the lines that had no subject, or adds notes about them to the run's result.
 func (r *Runner) judgeSubjects() {
-	for _, v := range r.verdicts() {
+	for _, v := range r.subjects.verdicts(r.checks > 0) {
 		if !v.Fails {
 			r.notes = append(r.notes, Note{Line: v.Step.Line, Step: v.Step.Text, Reason: string(v.Reason), Text: v.Message})
 			continue

@@ -10,30 +10,28 @@ import (
 )
 
 // checkStandby reports a step that names a standby of a pool, and powers it off.
-func (r *Runner) checkStandby(ref lang.NodeRef) {
-	x := r.subjects
-	if ref.Owner.IsValid() || r.keptNodes[ref.Name] != "" {
+func (x *subjects) checkStandby(ref lang.NodeRef) {
+	if ref.Owner.IsValid() || x.resolver.keptNodes[ref.Name] != "" {
 		x.standbys.KnowsHolder = true
 	}
 	var candidacies []netip.Addr
-	r.tank.API(func(k *kube.Cluster) { candidacies = subject.Candidacies(k, ref.Name) })
-	x.Lacks(x.standbys.PowerOff(ref.Name, candidacies, r.tank.Holders))
+	x.tank.API(func(k *kube.Cluster) { candidacies = subject.Candidacies(k, ref.Name) })
+	x.Lacks(x.standbys.PowerOff(ref.Name, candidacies, x.tank.Holders))
 }
 
 // checkReadiness reports a pod-ready step for a running Pod that already has that readiness.
-func (r *Runner) checkReadiness(st lang.PodReady) {
-	pod := r.pod(st.Pod.String())
+func (x *subjects) checkReadiness(st lang.PodReady) {
+	pod := x.resolver.pod(st.Pod.String())
 	if pod == nil || pod.Status.PodIP == "" {
 		return
 	}
 	if subject.IsReady(pod) == st.Ready {
-		r.subjects.Lacks(subject.Unchanged.Textf("the Pod %s already had this readiness", st.Pod))
+		x.Lacks(subject.Unchanged.Textf("the Pod %s already had this readiness", st.Pod))
 	}
 }
 
 // checkAction reports what the backend's conditions cannot tell about an action.
-func (r *Runner) checkAction(step lang.Step, id subject.Step) {
-	x := r.subjects
+func (x *subjects) checkAction(step lang.Step, id subject.Step) {
 	if id.Text == x.lastText && setsValue(step) {
 		x.Lacks(subject.Unchanged.Textf("the step before has already done the same"))
 	}
@@ -47,7 +45,7 @@ func (r *Runner) checkAction(step lang.Step, id subject.Step) {
 		x.firstHostCommand = cmp.Or(x.firstHostCommand, id)
 		x.history.AddAddresses(st.IP)
 	case lang.ConntrackFill:
-		if r.fileOpts.Datapath != lang.Kernel {
+		if x.fileOpts.Datapath != lang.Kernel {
 			before := x.losses
 			f := subject.TableNotUsed.Textf("no connection was lost, and the userspace datapath has a table of its own")
 			x.Later(f.Unless(func() bool { return x.losses > before }))
@@ -71,17 +69,17 @@ func (s simulator) FaultHits(name string) []int {
 	return nil
 }
 
-func (r *Runner) countFaults() {
-	r.subjects.conditions.CountFaults(r.tank.FaultHits)
+func (x *subjects) countFaults() {
+	x.conditions.CountFaults(x.tank.FaultHits)
 }
 
 // excusedLoss reports a lost connection that the invariants have accepted only because of a host command.
-func (r *Runner) excusedLoss() (f subject.Finding) {
-	tank, isSimulated := r.tank.(simulator)
+func (x *subjects) excusedLoss(hasChecks bool) (f subject.Finding) {
+	tank, isSimulated := x.tank.(simulator)
 	if !isSimulated || tank.checker == nil {
 		return subject.Finding{}
 	}
-	if losses := tank.checker.TypedCommandLosses(); len(losses) > 0 && r.checks == 0 {
+	if losses := tank.checker.TypedCommandLosses(); len(losses) > 0 && !hasChecks {
 		f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
 			losses[0].Connection)
 	}

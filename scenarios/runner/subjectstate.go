@@ -17,40 +17,39 @@ import (
 
 // checkState reports why an expectation about the state of the cluster could not have failed. Such expectations are the
 // ones that something is absent. The step has run, with the result s.
-func (r *Runner) checkState(step lang.Step, s *Step) {
-	x := r.subjects
+func (x *subjects) checkState(step lang.Step, s *Step) {
 	isZero := func(count *int) bool { return count != nil && *count == 0 }
 	switch st := step.(type) {
 	case lang.ExpectStatus:
 		if isZero(st.Count) {
-			r.checkObjectName(st.Object)
+			x.checkObjectName(st.Object)
 		}
 		return // it reads the API, which needs no time to change
 	case lang.ExpectEvent:
 		if isZero(st.Count) {
-			r.checkObjectName(st.Object)
+			x.checkObjectName(st.Object)
 		}
 	case lang.ExpectOwner:
 		x.standbys.KnowsHolder = true
-		x.Later(r.checkHeldAddress(st.IP))
+		x.Later(x.checkHeldAddress(st.IP))
 	case lang.ExpectWrites:
-		r.checkObjectName(st.Unit)
-		r.checkNodeRuns(st.Node)
+		x.checkObjectName(st.Unit)
+		x.checkNodeRuns(st.Node)
 	case lang.ExpectObjects:
 		if st.Count == 0 {
-			r.checkObjectName(st.Unit)
-			r.checkNodeRuns(st.Node)
+			x.checkObjectName(st.Unit)
+			x.checkNodeRuns(st.Node)
 		}
 	case lang.ExpectClean:
-		r.checkNodeRuns(st.Node)
+		x.checkNodeRuns(st.Node)
 	case lang.ExpectDump:
-		r.checkDumpText(st)
+		x.checkDumpText(st)
 	case lang.ExpectRecords:
-		r.checkRecordValues(st)
+		x.checkRecordValues(st)
 	case lang.Observe:
-		r.checkNodeRuns(st.Node)
+		x.checkNodeRuns(st.Node)
 	case lang.CNI:
-		r.checkNodeRuns(st.Node)
+		x.checkNodeRuns(st.Node)
 		return
 	case lang.Apply, lang.StreamStop:
 		return
@@ -66,13 +65,12 @@ func (r *Runner) checkState(step lang.Step, s *Step) {
 }
 
 // checkObjectName reports an object that never exists. It ignores an empty name, and the name *.
-func (r *Runner) checkObjectName(ref lang.ObjectRef) {
-	ref, err := r.resolveObject(ref)
+func (x *subjects) checkObjectName(ref lang.ObjectRef) {
+	ref, err := x.resolver.resolveObject(ref)
 	if err != nil || ref.Name == "" || ref.Name == "*" {
 		return
 	}
 	kind, err := kube.KindNamed(ref.Kind)
-	x := r.subjects
 	// To show that a rejected object was not stored is a fair check.
 	wasRejected := slices.ContainsFunc(x.rejected, func(m []byte) bool { return bytes.Contains(m, []byte(ref.Name)) })
 	if err == nil && !wasRejected {
@@ -81,20 +79,20 @@ func (r *Runner) checkObjectName(ref lang.ObjectRef) {
 }
 
 // checkHeldAddress returns a Check that reports an address which no node could have held.
-func (r *Runner) checkHeldAddress(ip netip.Addr) subject.Check {
-	if len(r.tank.Holders(ip)) > 0 {
-		r.subjects.history.AddAddresses(ip)
+func (x *subjects) checkHeldAddress(ip netip.Addr) subject.Check {
+	if len(x.tank.Holders(ip)) > 0 {
+		x.history.AddAddresses(ip)
 		return nil
 	}
-	return r.subjects.history.Requested(ip)
+	return x.history.Requested(ip)
 }
 
 // checkNodeRuns reports a step that looks only at nodes which are off.
-func (r *Runner) checkNodeRuns(ref lang.NodeRef) {
-	nodes, err := r.nodesOf(ref)
-	runs := func(n Machine) bool { return !r.subjects.conditions.IsOff(n.Name) }
+func (x *subjects) checkNodeRuns(ref lang.NodeRef) {
+	nodes, err := x.resolver.nodesOf(ref)
+	runs := func(n Machine) bool { return !x.conditions.IsOff(n.Name) }
 	if err == nil && !slices.ContainsFunc(nodes, runs) {
-		r.subjects.Lacks(subject.NodeIsOff.Textf("%s is off", ref))
+		x.Lacks(subject.NodeIsOff.Textf("%s is off", ref))
 	}
 }
 
@@ -111,16 +109,16 @@ func absentTexts(steps []lang.Instance) map[string]bool {
 
 // lookForAbsentTexts records which of the absent texts the nodes have now. A dump of a real node takes time, and so
 // would change the test.
-func (r *Runner) lookForAbsentTexts() {
-	wasSeen := r.subjects.absentTexts
-	_, isSimulated := r.tank.(simulator)
+func (x *subjects) lookForAbsentTexts() {
+	wasSeen := x.absentTexts
+	_, isSimulated := x.tank.(simulator)
 	texts := slices.DeleteFunc(slices.Sorted(maps.Keys(wasSeen)), func(text string) bool { return wasSeen[text] })
 	if !isSimulated || len(texts) == 0 {
 		return
 	}
-	for _, n := range r.tank.Nodes() {
+	for _, n := range x.tank.Nodes() {
 		for _, section := range []string{"host", "switch"} {
-			dump, _ := r.tank.Dump(n.Name, section) // the simulator returns no error
+			dump, _ := x.tank.Dump(n.Name, section) // the simulator returns no error
 			for _, text := range texts {
 				wasSeen[text] = wasSeen[text] || strings.Contains(dump, text)
 			}
@@ -128,13 +126,12 @@ func (r *Runner) lookForAbsentTexts() {
 	}
 }
 
-func (r *Runner) checkDumpText(st lang.ExpectDump) {
-	r.checkNodeRuns(st.Node)
+func (x *subjects) checkDumpText(st lang.ExpectDump) {
+	x.checkNodeRuns(st.Node)
 	if !st.Lacks {
 		return
 	}
-	x := r.subjects
-	_, isSimulated := r.tank.(simulator)
+	_, isSimulated := x.tank.(simulator)
 	if _, isFollowed := x.absentTexts[st.Text]; isFollowed && isSimulated {
 		f := subject.TextNeverSeen.Textf("no node ever had the text %q, so the line cannot fail", st.Text)
 		x.Later(f.Unless(func() bool { return x.absentTexts[st.Text] }))
@@ -161,22 +158,22 @@ var recordKinds = map[string]kube.Kind{
 }
 
 // checkRecordValues reports a value that no record can have, if the step passes for that reason.
-func (r *Runner) checkRecordValues(st lang.ExpectRecords) {
+func (x *subjects) checkRecordValues(st lang.ExpectRecords) {
 	wantsNone := st.Count != nil && *st.Count == 0
 	if wantsNone {
-		r.checkNodeRuns(st.Node)
+		x.checkNodeRuns(st.Node)
 	}
 	for _, field := range st.Fields {
 		for _, value := range field.Of {
 			if value != "" && (wantsNone || field.Not) {
-				r.subjects.Later(r.checkRecordValue(field.Path, value))
+				x.Later(x.checkRecordValue(field.Path, value))
 			}
 		}
 	}
 }
 
-func (r *Runner) checkRecordValue(field, value string) subject.Check {
-	history := r.subjects.history
+func (x *subjects) checkRecordValue(field, value string) subject.Check {
+	history := x.history
 	isNumber := strings.Trim(value, "0123456789") == "" // other protocols have their numbers
 	if choices := recordChoices[field]; choices != nil && !slices.Contains(choices, value) && !isNumber {
 		return subject.ImpossibleValue.Textf("no record can have %s=%s, allowed: %s", field, value,
@@ -203,8 +200,7 @@ func (r *Runner) checkRecordValue(field, value string) subject.Check {
 
 // checkApplied records the results of an apply step, whose manifest is data and whose error is err. It reports policies
 // that select no Pod, and an expected error that is probably not the one that the author meant.
-func (r *Runner) checkApplied(st lang.Apply, data []byte, results []kube.Result, err error) {
-	x := r.subjects
+func (x *subjects) checkApplied(st lang.Apply, data []byte, results []kube.Result, err error) {
 	if x == nil {
 		return
 	}
@@ -218,7 +214,7 @@ func (r *Runner) checkApplied(st lang.Apply, data []byte, results []kube.Result,
 	}
 	x.rejected = append(x.rejected, data)
 	var unreadable error
-	r.tank.API(func(k *kube.Cluster) { unreadable = k.CheckReadable(data, st.File) })
+	x.tank.API(func(k *kube.Cluster) { unreadable = k.CheckReadable(data, st.File) })
 	if st.Expect.Text == "" && (unreadable != nil || apierrors.IsNotFound(err)) {
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		x.Lacks(subject.OtherError.Textf("the object was rejected before its values were validated (%s)", first))

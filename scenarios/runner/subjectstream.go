@@ -38,20 +38,19 @@ func (r *Runner) awaitLastPacket(stream *trackedStream) bool {
 }
 
 // checkStreamSubject reports why the expectation e of the step s says nothing about a stream's results. e may be nil.
-func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []sim.Result, e *lang.StreamExpect) {
-	x := r.subjects
+func (x *subjects) checkStreamSubject(s *Step, stream *trackedStream, results []sim.Result, e *lang.StreamExpect) {
 	if x == nil {
 		return
 	}
 	d := dialled{from: stream.step.From, to: stream.step.To, flow: stream.flow, results: results}
-	r.recordResults(d)
+	x.recordResults(d)
 	if e == nil {
 		return
 	}
 	x.selectors.ChecksTraffic = true
-	r.checkReachable(d)
+	x.checkReachable(d)
 	ofEach := &lang.Expect{Source: e.Source, Backend: e.Backend}
-	r.checkNames(ofEach, s.Outcome == Fail)
+	x.checkNames(ofEach, s.Outcome == Fail)
 	if ofEach.Want() == lang.OK && d.count(hasArrived) == 0 {
 		x.Lacks(subject.StreamNeverArrived.Textf("none of %d connections arrived, so none was compared", len(results)))
 	}
@@ -59,7 +58,7 @@ func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []si
 		return
 	}
 	if d.count(isLost) == 0 {
-		r.checkRollout(stream)
+		x.checkRollout(stream)
 	}
 	hasSentOnce := len(results) == 1
 	if b, isBalanced := stream.Stream.(*balancedStream); isBalanced {
@@ -69,7 +68,7 @@ func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []si
 	if hasSentOnce && (x.lastChange == stream.changeAtStart || x.Caller != nil) {
 		x.Lacks(subject.StreamTooShort.Textf("no time has passed since the stream began, so it has sent only once"))
 	}
-	x.Lacks(r.whyTooCoarse(stream, e))
+	x.Lacks(x.whyTooCoarse(stream, e))
 	if stream.hasLastPacket {
 		x.Lacks(x.whyStale(stream, results, e))
 	}
@@ -77,8 +76,8 @@ func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []si
 
 // whyTooCoarse reports a limit on the outage that a longer outage could have met between two packets. The simulator's
 // streams also send after each write of an agent, so only a fault can fall between their packets.
-func (r *Runner) whyTooCoarse(stream *trackedStream, e *lang.StreamExpect) subject.Finding {
-	_, isSimulated := r.tank.(simulator)
+func (x *subjects) whyTooCoarse(stream *trackedStream, e *lang.StreamExpect) subject.Finding {
+	_, isSimulated := x.tank.(simulator)
 	hasSeenAll := isSimulated && !slices.ContainsFunc(stream.changes, func(c streamChange) bool { return c.isDirect })
 	if e.Outage == 0 || stream.step.Every <= e.Outage || hasSeenAll {
 		return subject.Finding{}
@@ -135,22 +134,21 @@ func endsInOutage(results []sim.Result) bool {
 }
 
 // checkRollout reports a stream that lost nothing while a rollout has not finished.
-func (r *Runner) checkRollout(stream *trackedStream) {
-	x := r.subjects
+func (x *subjects) checkRollout(stream *trackedStream) {
 	var f subject.Finding
-	r.tank.API(func(k *kube.Cluster) { f = subject.UnfinishedRollout(k, x.isSettled) })
+	x.tank.API(func(k *kube.Cluster) { f = subject.UnfinishedRollout(k, x.isSettled) })
 	if f.Reason == subject.RestartStuck || x.lastChange != stream.changeAtStart {
 		x.Lacks(f)
 	}
 }
 
 // checkStreamIsStopped reports, at the end of the run, a stream that has lost packets and that no step has stopped.
-func (r *Runner) checkStreamIsStopped(stream *trackedStream) {
-	if r.subjects == nil {
+func (x *subjects) checkStreamIsStopped(stream *trackedStream) {
+	if x == nil {
 		return
 	}
-	stream.changeAtStart = r.subjects.lastChange
-	r.subjects.Later(func() subject.Finding {
+	stream.changeAtStart = x.lastChange
+	x.Later(func() subject.Finding {
 		d := dialled{results: stream.uncheckedResults}
 		if d.count(isLost) == 0 {
 			return subject.Finding{}

@@ -38,18 +38,17 @@ func hasArrived(res sim.Result) bool { return res.Arrived }
 func isLost(res sim.Result) bool { return res.Verdict != sim.OK }
 
 // checkSubject reports why the expectation e of the step s says nothing about the packets d. e may be nil.
-func (r *Runner) checkSubject(s *Step, d dialled, e *lang.Expect) {
-	x := r.subjects
+func (x *subjects) checkSubject(s *Step, d dialled, e *lang.Expect) {
 	if x == nil {
 		return
 	}
-	r.recordResults(d)
+	x.recordResults(d)
 	if e == nil {
 		return
 	}
 	x.selectors.ChecksTraffic = true
-	r.checkReachable(d)
-	r.checkNames(e, s.Outcome == Fail)
+	x.checkReachable(d)
+	x.checkNames(e, s.Outcome == Fail)
 	if e.Want() == "" && d.count(hasArrived) == 0 {
 		x.Lacks(subject.NothingArrived.Textf("nothing arrived, so the expectation was compared with no packet"))
 	}
@@ -58,38 +57,37 @@ func (r *Runner) checkSubject(s *Step, d dialled, e *lang.Expect) {
 	}
 }
 
-func (r *Runner) recordResults(d dialled) {
-	r.subjects.losses += d.count(isLost)
+func (x *subjects) recordResults(d dialled) {
+	x.losses += d.count(isLost)
 	if d.count(hasArrived) > 0 {
-		r.subjects.history.AddAddresses(d.flow.To)
+		x.history.AddAddresses(d.flow.To)
 	}
 }
 
 // checkReachable reports packets that could not have arrived, whatever the network does: either none was sent, or
 // nothing has their destination.
-func (r *Runner) checkReachable(d dialled) {
-	x := r.subjects
+func (x *subjects) checkReachable(d dialled) {
 	if d.count(isLost) < len(d.results) || d.count(hasArrived) > 0 {
 		return
 	}
-	if why := r.whyUnsent(d); why != "" {
+	if why := x.whyUnsent(d); why != "" {
 		x.Lacks(subject.NotSent.Textf("no packet was sent: %s", why))
 		return
 	}
-	x.Lacks(r.whyOff(d))
+	x.Lacks(x.whyOff(d))
 	ip := d.flow.To
-	if d.to.Kind != lang.AddrIP || x.history.HadAddress(ip) || len(r.tank.Holders(ip)) > 0 {
+	if d.to.Kind != lang.AddrIP || x.history.HadAddress(ip) || len(x.tank.Holders(ip)) > 0 {
 		return
 	}
 	// A file may be about a refusal, or about an unused ClusterIP. A Go test has Experience for that.
-	isClusterIP := slices.ContainsFunc(r.fileOpts.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
+	isClusterIP := slices.ContainsFunc(x.fileOpts.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
 	if x.Caller == nil && (isClusterIP || d.results[0].Verdict == sim.Reject) {
 		return
 	}
-	if r.denial(d.from, d.to, d.flow).Sure > 0 {
+	if x.explainer.denial(d.from, d.to, d.flow).Sure > 0 {
 		return // the address may stand for a host on the internet
 	}
-	r.recordMachines()
+	x.recordMachines()
 	f := subject.UnknownAddress.Textf("no Pod, Service, node or external host has had the address %s, so it cannot reply",
 		ip)
 	x.Later(f.Unless(func() bool { return x.history.HadAddress(ip) }))
@@ -97,28 +95,28 @@ func (r *Runner) checkReachable(d dialled) {
 
 // whyOff reports packets that did not arrive because one end is off. For a server, that is a fair test of an outage,
 // unless a policy should have denied the packets.
-func (r *Runner) whyOff(d dialled) subject.Finding {
-	isOff := func(node string) bool { return node != "" && r.subjects.conditions.IsOff(node) }
-	if client, isPod := r.disambiguate(d.from).Pod(); isPod && isOff(r.nodeOf(client.String())) {
-		return subject.NodeIsOff.Textf("the client is on %s, which is off", r.nodeOf(client.String()))
+func (x *subjects) whyOff(d dialled) subject.Finding {
+	isOff := func(node string) bool { return node != "" && x.conditions.IsOff(node) }
+	if client, isPod := x.resolver.disambiguate(d.from).Pod(); isPod && isOff(x.explainer.nodeOf(client.String())) {
+		return subject.NodeIsOff.Textf("the client is on %s, which is off", x.explainer.nodeOf(client.String()))
 	}
-	if !r.subjects.conditions.HasNodeOff() || d.results[0].Cause == sim.CauseDenied {
+	if !x.conditions.HasNodeOff() || d.results[0].Cause == sim.CauseDenied {
 		return subject.Finding{}
 	}
-	nodes := r.serverNodes(d.to.Address)
+	nodes := x.serverNodes(d.to.Address)
 	runs := func(node string) bool { return !isOff(node) }
-	if len(nodes) == 0 || slices.ContainsFunc(nodes, runs) || r.denial(d.from, d.to, d.flow).Sure == 0 {
+	if len(nodes) == 0 || slices.ContainsFunc(nodes, runs) || x.explainer.denial(d.from, d.to, d.flow).Sure == 0 {
 		return subject.Finding{}
 	}
 	return subject.NodeIsOff.Textf("the server is on %s, which is off, so no policy had to drop the packet", nodes[0])
 }
 
 // serverNodes returns the node of a Pod, or the nodes of a Service's endpoints.
-func (r *Runner) serverNodes(a lang.Address) (nodes []string) {
-	if pod, isPod := r.disambiguate(a).Pod(); isPod {
-		return []string{r.nodeOf(pod.String())}
+func (x *subjects) serverNodes(a lang.Address) (nodes []string) {
+	if pod, isPod := x.resolver.disambiguate(a).Pod(); isPod {
+		return []string{x.explainer.nodeOf(pod.String())}
 	}
-	for _, o := range r.list(kube.KindEndpointSlice) {
+	for _, o := range x.resolver.list(kube.KindEndpointSlice) {
 		slice := o.(*discoveryv1.EndpointSlice)
 		if slice.Namespace == a.Namespace && slice.Labels[discoveryv1.LabelServiceName] == a.Name {
 			for _, e := range slice.Endpoints {
@@ -130,37 +128,37 @@ func (r *Runner) serverNodes(a lang.Address) (nodes []string) {
 }
 
 // whyUnsent explains why none of the packets d was sent. It returns "" if one was.
-func (r *Runner) whyUnsent(d dialled) string {
-	_, isFromPod := r.disambiguate(d.from).Pod()
+func (x *subjects) whyUnsent(d dialled) string {
+	_, isFromPod := x.resolver.disambiguate(d.from).Pod()
 	switch {
 	case !d.flow.To.IsValid():
-		return r.explainMissingAddress(d.to.Address).Text
+		return x.explainer.explainMissingAddress(d.to.Address).Text
 	case d.count(func(res sim.Result) bool { return res.Cause.Unsent() }) < len(d.results):
 		return ""
 	case isFromPod && len(d.flow.From.Addrs) == 0:
-		return r.explainMissingAddress(d.from).Text
+		return x.explainer.explainMissingAddress(d.from).Text
 	}
 	return cmp.Or(d.results[0].Note, "the client does not run")
 }
 
 // checkNames reports the values of e that no packet could have matched. A term KEY=VALUE with such a value fails, so it
 // matters only if the step has failed: a negated matcher then passes.
-func (r *Runner) checkNames(e *lang.Expect, hasFailed bool) {
+func (x *subjects) checkNames(e *lang.Expect, hasFailed bool) {
 	backends := valuesOf(e.Backend, hasFailed)
 	if hasFailed {
 		backends = slices.Concat(backends, e.Backends)
 	}
 	for _, b := range backends {
-		r.checkBackendName(b)
+		x.checkBackendName(b)
 	}
 	for _, a := range slices.Concat(valuesOf(e.Source, hasFailed), valuesOf(e.To, hasFailed)) {
-		r.checkAddressName(a)
+		x.checkAddressName(a)
 	}
 	for _, n := range slices.Concat(valuesOf(e.Via, hasFailed), valuesOf(e.ReplyVia, hasFailed)) {
-		_, isExternal := r.external(n.Name)
-		_, err := r.node(n)
-		if err != nil && !isExternal && !r.subjects.history.Had(kube.KindNode, n.Name) {
-			r.subjects.Lacks(subject.NotComparable.Textf("cannot compare with %s: %v", n, err))
+		_, isExternal := x.resolver.external(n.Name)
+		_, err := x.resolver.node(n)
+		if err != nil && !isExternal && !x.history.Had(kube.KindNode, n.Name) {
+			x.Lacks(subject.NotComparable.Textf("cannot compare with %s: %v", n, err))
 		}
 	}
 }
@@ -173,16 +171,16 @@ func valuesOf[T fmt.Stringer](m *lang.Match[T], all bool) []T {
 	return m.Of
 }
 
-func (r *Runner) checkBackendName(b lang.Endpoint) {
-	a := r.disambiguate(b.Address)
+func (x *subjects) checkBackendName(b lang.Endpoint) {
+	a := x.resolver.disambiguate(b.Address)
 	if a.Kind != lang.AddrPod {
-		r.checkAddressName(a)
+		x.checkAddressName(a)
 		return
 	}
 	// A backend is compared by its name, so a deleted Pod is a fair subject.
-	r.subjects.Later(r.subjects.history.Exists(kube.KindPod, a.String()))
-	if pod := r.pod(a.String()); pod != nil && b.Port != 0 && !mayListen(pod, b.Port) {
-		r.subjects.Lacks(subject.NotComparable.Textf("the Pod %s does not listen on port %d", a, b.Port))
+	x.Later(x.history.Exists(kube.KindPod, a.String()))
+	if pod := x.resolver.pod(a.String()); pod != nil && b.Port != 0 && !mayListen(pod, b.Port) {
+		x.Lacks(subject.NotComparable.Textf("the Pod %s does not listen on port %d", a, b.Port))
 	}
 }
 
@@ -196,18 +194,17 @@ func mayListen(pod *corev1.Pod, port uint16) bool {
 	return !kube.DeclaresPorts(&pod.Spec)
 }
 
-func (r *Runner) checkAddressName(a lang.Address) {
-	x := r.subjects
+func (x *subjects) checkAddressName(a lang.Address) {
 	// The agents' virtual addresses are link-local. A Go test may compute an address that it excludes.
 	if a.Kind == lang.AddrIP && !a.IP.IsLinkLocalUnicast() && x.Caller == nil {
 		f := subject.UnknownAddress.Textf("nothing has ever had the address %s, so no packet could match it", a.IP)
 		x.Later(f.Unless(func() bool { return x.history.HadAddress(a.IP) }))
 	}
-	_, err := r.addresses(a)
+	_, err := x.resolver.addresses(a)
 	if err == nil {
 		return
 	}
-	a = r.disambiguate(a)
+	a = x.resolver.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrPod:
 		x.Later(x.history.Exists(kube.KindPod, a.String()))
@@ -220,20 +217,20 @@ func (r *Runner) checkAddressName(a lang.Address) {
 }
 
 // checkLuck reports an expectation about the chosen endpoint that the result got has met only by the seed's choice.
-func (r *Runner) checkLuck(s *Step, e *lang.Expect, got sim.Result, b flowBranches) {
-	if r.subjects == nil || e == nil || s.Outcome == Fail || len(b.all) == 0 {
+func (x *subjects) checkLuck(s *Step, e *lang.Expect, got sim.Result, b flowBranches) {
+	if x == nil || e == nil || s.Outcome == Fail || len(b.all) == 0 {
 		return
 	}
 	differs := func(res sim.Result) bool {
 		isOther := res.Backend != got.Backend || res.Port != got.Port
-		return r.compare(e, res) != "" || (e.Sticky && isOther)
+		return x.matcher.compare(e, res) != "" || (e.Sticky && isOther)
 	}
 	if !slices.ContainsFunc(b.all, func(branch sim.Branch) bool { return differs(branch.Result) }) {
 		return
 	}
 	// Session affinity may choose among the branches by the client's address alone, which is no luck.
 	var other sim.Result
-	_ = r.tank.(simulator).Peek(func(probe func(sim.Flow) (sim.Result, error)) { // branchesOf has checked CanPeek
+	_ = x.tank.(simulator).Peek(func(probe func(sim.Flow) (sim.Result, error)) { // branchesOf has checked CanPeek
 		for range luckAttempts * len(b.all) {
 			if res, err := probe(b.flow); err == nil && res.Arrived && differs(res) {
 				other = res
@@ -248,7 +245,7 @@ func (r *Runner) checkLuck(s *Step, e *lang.Expect, got sim.Result, b flowBranch
 	if e.SameAs != nil && !e.SameAs.Not {
 		reason = subject.SameByLuck
 	}
-	r.subjects.Lacks(reason.Textf("the expectation was met by luck, because another connection goes to %s", other.Backend))
+	x.Lacks(reason.Textf("the expectation was met by luck, because another connection goes to %s", other.Backend))
 }
 
 // luckAttempts is the number of connections for each endpoint with which checkLuck looks for another result.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/lib/lists"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/effects"
@@ -44,7 +45,7 @@ func KillSweep(file *lang.File, seed uint64, stride int, report func(Sweep)) (ru
 				runs++
 				s := Sweep{Node: node, Position: pos, Mode: mode, Problems: run.failures}
 				for _, n := range base.nodes {
-					for _, d := range sim.Diff(base.fingerprints[n], run.fingerprints[n]) {
+					for _, d := range lists.Changes(base.fingerprints[n], run.fingerprints[n]) {
 						s.Problems = append(s.Problems, n+": "+d)
 					}
 				}
@@ -112,4 +113,3 @@ func (o *sweepObserver) Invariant(i Invariant) {
 		o.res.failures = append(o.res.failures, failure)
 	}
 }
-

@@ -213,8 +213,7 @@ func decodeProblems(target any, doc manifest.Object, data []byte, strictErrs []e
 	var out []Problem
 	for _, e := range strictErrs {
 		p := Problem{Text: e.Error()}
-		var f kjson.FieldError
-		if errors.As(e, &f) {
+		if f, ok := errors.AsType[kjson.FieldError](e); ok {
 			p.Field = f.FieldPath()
 			p.Text = "unknown field" + fieldHint(target, p.Field)
 			p.Line = lineOf(doc, p.Field)

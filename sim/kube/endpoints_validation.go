@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/utils/ptr"
 )
 
 // admitSlice defaults and validates the EndpointSlice s that a client writes, and adds any problems to p. The parameter
@@ -28,10 +27,10 @@ func admitSlice(old, s *discoveryv1.EndpointSlice, p *problems) {
 	for i := range s.Ports {
 		port := &s.Ports[i]
 		if port.Name == nil {
-			port.Name = ptr.To("")
+			port.Name = new("")
 		}
 		if port.Protocol == nil {
-			port.Protocol = ptr.To(corev1.ProtocolTCP)
+			port.Protocol = new(corev1.ProtocolTCP)
 		}
 		at := func(f string) string { return fmt.Sprintf("ports[%d].%s", i, f) }
 		if names[*port.Name] {

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // This file has what happens to Pods when their node or their Namespace goes away.
@@ -69,7 +68,7 @@ func (c *Cluster) TerminateNamespace(name string) error {
 	}
 	err := mutate(c, KindNamespace, name, func(ns *corev1.Namespace) {
 		if ns.DeletionTimestamp == nil {
-			ns.DeletionTimestamp = ptr.To(c.now())
+			ns.DeletionTimestamp = new(c.now())
 			ns.Status.Phase = corev1.NamespaceTerminating
 		}
 	})

@@ -52,7 +52,7 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 	}
 	suspended := ptr.Deref(job.Spec.Suspend, false)
 	if status.StartTime == nil && !suspended {
-		status.StartTime = ptr.To(s.c.now())
+		status.StartTime = new(s.c.now())
 	}
 	switch {
 	case suspended:
@@ -63,10 +63,10 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 		finish(batchv1.JobReasonBackoffLimitExceeded, batchv1.JobFailureTarget, batchv1.JobFailed)
 	case status.Succeeded >= ptr.Deref(job.Spec.Completions, 1) && len(s.active()) == 0:
 		finish(batchv1.JobReasonCompletionsReached, batchv1.JobSuccessCriteriaMet, batchv1.JobComplete)
-		status.CompletionTime = ptr.To(s.c.now())
+		status.CompletionTime = new(s.c.now())
 	}
 	s.scaleTo(s.active(), int(max(want, 0)))
-	status.Active, status.Ready = int32(len(s.active())), ptr.To(int32(countReady(s.active())))
+	status.Active, status.Ready = int32(len(s.active())), new(int32(countReady(s.active())))
 	if !reflect.DeepEqual(status, &job.Status) {
 		updated := *job
 		updated.Status = *status
@@ -111,7 +111,7 @@ func admitJob(p *problems, spec *batchv1.JobSpec) {
 	count("spec.parallelism", spec.Parallelism)
 	count("spec.completions", spec.Completions)
 	if spec.Completions == nil && spec.Parallelism == nil {
-		spec.Completions = ptr.To[int32](1)
+		spec.Completions = new(int32(1))
 	}
 	pod := spec.Template.Spec.DeepCopy()
 	defaultPodSpec(pod)

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // legacyEndpoints is the deprecated predecessor of EndpointSlice, which manifests still use.
@@ -40,7 +39,7 @@ func (c *Cluster) syncMirror(key string) {
 		for j := range s.Ports {
 			sp := &s.Ports[j]
 			ports = append(ports, discoveryv1.EndpointPort{
-				Name: ptr.To(sp.Name), Protocol: ptr.To(sp.Protocol), Port: ptr.To(sp.Port),
+				Name: new(sp.Name), Protocol: new(sp.Protocol), Port: new(sp.Port),
 				AppProtocol: sp.AppProtocol,
 			})
 		}
@@ -54,11 +53,11 @@ func (c *Cluster) syncMirror(key string) {
 				g := p.group(family, ports)
 				e := discoveryv1.Endpoint{
 					Addresses:  []string{a.IP},
-					Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(list.ready)},
+					Conditions: discoveryv1.EndpointConditions{Ready: new(list.ready)},
 					NodeName:   a.NodeName, TargetRef: a.TargetRef,
 				}
 				if a.Hostname != "" {
-					e.Hostname = ptr.To(a.Hostname)
+					e.Hostname = new(a.Hostname)
 				}
 				if a.NodeName != nil {
 					e.Zone = c.zoneOf(*a.NodeName)
@@ -115,7 +114,7 @@ func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpo
 			return fmt.Errorf(format, namespace, service, i, sp.TargetPort.StrVal)
 		}
 		ports = append(ports, discoveryv1.EndpointPort{
-			Name: ptr.To(sp.Name), Protocol: ptr.To(sp.Protocol), Port: ptr.To(number), AppProtocol: sp.AppProtocol,
+			Name: new(sp.Name), Protocol: new(sp.Protocol), Port: new(number), AppProtocol: sp.AppProtocol,
 		})
 	}
 	p := &packer{c: c, svc: svc, managedBy: managedByWorld, owner: ownerRef(KindService, svc, true)}
@@ -127,11 +126,11 @@ func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpo
 		ep := discoveryv1.Endpoint{
 			Addresses: []string{e.IP.String()},
 			Conditions: discoveryv1.EndpointConditions{
-				Ready: ptr.To(!e.NotReady), Serving: ptr.To(!e.NotReady), Terminating: ptr.To(false),
+				Ready: new(!e.NotReady), Serving: new(!e.NotReady), Terminating: new(false),
 			},
 		}
 		if e.Node != "" {
-			ep.NodeName, ep.Zone = ptr.To(e.Node), c.zoneOf(e.Node)
+			ep.NodeName, ep.Zone = new(e.Node), c.zoneOf(e.Node)
 		}
 		g.endpoints = append(g.endpoints, ep)
 	}

@@ -114,7 +114,7 @@ func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 			p.Status.Phase = corev1.PodPending
 		}
 		if p.Status.StartTime == nil && len(ips) > 0 {
-			p.Status.StartTime = ptr.To(c.now())
+			p.Status.StartTime = new(c.now())
 		}
 		if node, ok := get[*corev1.Node](c, KindNode, p.Spec.NodeName); ok && len(ips) > 0 {
 			p.Status.HostIP = ""
@@ -165,7 +165,7 @@ func (c *Cluster) SetPodTerminating(namespace, name string, serving bool) error 
 	defer c.finishWrite()
 	return mutate(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
 		if p.DeletionTimestamp == nil {
-			p.DeletionTimestamp = ptr.To(c.now())
+			p.DeletionTimestamp = new(c.now())
 			p.DeletionGracePeriodSeconds = p.Spec.TerminationGracePeriodSeconds
 		}
 		if !serving {
@@ -266,7 +266,7 @@ func defaultPodSpec(s *corev1.PodSpec) {
 		s.DNSPolicy = corev1.DNSClusterFirst
 	}
 	if s.TerminationGracePeriodSeconds == nil {
-		s.TerminationGracePeriodSeconds = ptr.To(int64(corev1.DefaultTerminationGracePeriodSeconds))
+		s.TerminationGracePeriodSeconds = new(int64(corev1.DefaultTerminationGracePeriodSeconds))
 	}
 	if s.SchedulerName == "" {
 		s.SchedulerName = corev1.DefaultSchedulerName

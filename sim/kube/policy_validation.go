@@ -68,7 +68,7 @@ func admitPolicyRule(p *problems, rule, list string, peers []networkingv1.Networ
 }
 
 func admitPolicyPort(p *problems, at string, port *networkingv1.NetworkPolicyPort) {
-	port.Protocol = ptr.To(ptr.Deref(port.Protocol, corev1.ProtocolTCP))
+	port.Protocol = new(ptr.Deref(port.Protocol, corev1.ProtocolTCP))
 	oneOf(p, at+".protocol", *port.Protocol, corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP)
 	named := port.Port != nil && port.Port.Type == intstr.String
 	switch {

@@ -278,7 +278,7 @@ func admitDeploymentStrategy(p *problems, s *appsv1.DeploymentStrategy) {
 	}
 	r := s.RollingUpdate
 	quarter := intstr.FromString("25%")
-	r.MaxSurge, r.MaxUnavailable = ptr.To(ptr.Deref(r.MaxSurge, quarter)), ptr.To(ptr.Deref(r.MaxUnavailable, quarter))
+	r.MaxSurge, r.MaxUnavailable = new(ptr.Deref(r.MaxSurge, quarter)), new(ptr.Deref(r.MaxUnavailable, quarter))
 	validateIntOrPercent(p, "spec.strategy.rollingUpdate.maxSurge", r.MaxSurge, false)
 	validateIntOrPercent(p, "spec.strategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
 	if isZero(r.MaxSurge) && isZero(r.MaxUnavailable) {
@@ -315,7 +315,7 @@ func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 	if maxUnavailable := u.RollingUpdate.MaxUnavailable; maxUnavailable != nil {
 		validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", maxUnavailable, true)
 	}
-	u.RollingUpdate.Partition = ptr.To(ptr.Deref(u.RollingUpdate.Partition, 0))
+	u.RollingUpdate.Partition = new(ptr.Deref(u.RollingUpdate.Partition, 0))
 	if n := *u.RollingUpdate.Partition; n < 0 {
 		p.invalid("spec.updateStrategy.rollingUpdate.partition", n, "0 and more")
 	}
@@ -335,8 +335,8 @@ func admitDaemonSetStrategy(p *problems, u *appsv1.DaemonSetUpdateStrategy) {
 		u.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
 	}
 	r := u.RollingUpdate
-	r.MaxUnavailable, r.MaxSurge = ptr.To(ptr.Deref(r.MaxUnavailable, intstr.FromInt32(1))),
-		ptr.To(ptr.Deref(r.MaxSurge, intstr.FromInt32(0)))
+	r.MaxUnavailable, r.MaxSurge = new(ptr.Deref(r.MaxUnavailable, intstr.FromInt32(1))),
+		new(ptr.Deref(r.MaxSurge, intstr.FromInt32(0)))
 	validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
 	validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxSurge", r.MaxSurge, true)
 	if isZero(r.MaxSurge) && isZero(r.MaxUnavailable) {

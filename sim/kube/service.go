@@ -158,7 +158,7 @@ func defaultService(s *corev1.Service) {
 		a := s.Spec.SessionAffinityConfig
 		if a == nil || a.ClientIP == nil || a.ClientIP.TimeoutSeconds == nil {
 			s.Spec.SessionAffinityConfig = &corev1.SessionAffinityConfig{
-				ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: ptr.To(corev1.DefaultClientIPServiceAffinitySeconds)},
+				ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: new(corev1.DefaultClientIPServiceAffinitySeconds)},
 			}
 		}
 	}
@@ -177,10 +177,10 @@ func defaultService(s *corev1.Service) {
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		s.Spec.InternalTrafficPolicy = nil // the API server stores this field, but never returns it
 	} else if s.Spec.InternalTrafficPolicy == nil {
-		s.Spec.InternalTrafficPolicy = ptr.To(corev1.ServiceInternalTrafficPolicyCluster)
+		s.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyCluster)
 	}
 	if s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.Spec.AllocateLoadBalancerNodePorts == nil {
-		s.Spec.AllocateLoadBalancerNodePorts = ptr.To(true)
+		s.Spec.AllocateLoadBalancerNodePorts = new(true)
 	}
 }
 
@@ -210,11 +210,11 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	switch {
 	case spec.IPFamilyPolicy != nil:
 	case old != nil && old.Spec.IPFamilyPolicy != nil:
-		spec.IPFamilyPolicy = ptr.To(*old.Spec.IPFamilyPolicy)
+		spec.IPFamilyPolicy = new(*old.Spec.IPFamilyPolicy)
 	case anyFamily:
-		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicyRequireDualStack)
+		spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyRequireDualStack)
 	default:
-		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicySingleStack)
+		spec.IPFamilyPolicy = new(corev1.IPFamilyPolicySingleStack)
 	}
 	single := *spec.IPFamilyPolicy == corev1.IPFamilyPolicySingleStack
 	if old != nil && single {

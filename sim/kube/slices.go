@@ -143,18 +143,18 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	e := discoveryv1.Endpoint{
 		Addresses: []string{ip},
 		Conditions: discoveryv1.EndpointConditions{
-			Ready:       ptr.To(p.svc.Spec.PublishNotReadyAddresses || (serving && !terminating)),
-			Serving:     ptr.To(serving),
-			Terminating: ptr.To(terminating),
+			Ready:       new(p.svc.Spec.PublishNotReadyAddresses || (serving && !terminating)),
+			Serving:     new(serving),
+			Terminating: new(terminating),
 		},
 		TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID},
 	}
 	if pod.Spec.NodeName != "" {
-		e.NodeName = ptr.To(pod.Spec.NodeName)
+		e.NodeName = new(pod.Spec.NodeName)
 		e.Zone = p.c.zoneOf(pod.Spec.NodeName)
 	}
 	if pod.Spec.Hostname != "" && pod.Spec.Subdomain == p.svc.Name {
-		e.Hostname = ptr.To(pod.Spec.Hostname)
+		e.Hostname = new(pod.Spec.Hostname)
 	}
 	g := p.group(family, endpointPorts(p.svc, pod))
 	g.endpoints = append(g.endpoints, e)
@@ -164,7 +164,7 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 // zone label.
 func (c *Cluster) zoneOf(node string) *string {
 	if n, ok := get[*corev1.Node](c, KindNode, node); ok && n.Labels[corev1.LabelTopologyZone] != "" {
-		return ptr.To(n.Labels[corev1.LabelTopologyZone])
+		return new(n.Labels[corev1.LabelTopologyZone])
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointP
 		sp := &svc.Spec.Ports[i]
 		if number, ok := targetPort(sp, named); ok {
 			ports = append(ports, discoveryv1.EndpointPort{
-				Name: ptr.To(sp.Name), Protocol: ptr.To(sp.Protocol), Port: ptr.To(number), AppProtocol: sp.AppProtocol,
+				Name: new(sp.Name), Protocol: new(sp.Protocol), Port: new(number), AppProtocol: sp.AppProtocol,
 			})
 		}
 	}
@@ -453,7 +453,7 @@ func nameSuffix(text string) string {
 func ownerRef(kind Kind, o object, controller bool) []metav1.OwnerReference {
 	return []metav1.OwnerReference{{
 		APIVersion: kindByName[kind].apiVersion(), Kind: string(kind), Name: o.GetName(), UID: o.GetUID(),
-		Controller: ptr.To(controller), BlockOwnerDeletion: ptr.To(true),
+		Controller: new(controller), BlockOwnerDeletion: new(true),
 	}}
 }
 

@@ -26,7 +26,7 @@ func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	}
 	terminating := *pod
 	grace := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
-	terminating.DeletionTimestamp = ptr.To(metav1.NewTime(c.now().Add(seconds(grace))))
+	terminating.DeletionTimestamp = new(metav1.NewTime(c.now().Add(seconds(grace))))
 	terminating.DeletionGracePeriodSeconds = &grace
 	c.index.terminating[pod.UID] = true
 	c.store(t, pod, &terminating)

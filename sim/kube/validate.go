@@ -104,20 +104,20 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	case *legacyEndpoints:
 		admitEndpoints(o, p)
 	case *appsv1.Deployment:
-		o.Spec.Replicas = ptr.To(ptr.Deref(o.Spec.Replicas, 1))
+		o.Spec.Replicas = new(ptr.Deref(o.Spec.Replicas, 1))
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		admitDeploymentStrategy(p, &o.Spec.Strategy)
 		if was, ok := old.(*appsv1.Deployment); ok {
 			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	case *appsv1.ReplicaSet:
-		o.Spec.Replicas = ptr.To(ptr.Deref(o.Spec.Replicas, 1))
+		o.Spec.Replicas = new(ptr.Deref(o.Spec.Replicas, 1))
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		if was, ok := old.(*appsv1.ReplicaSet); ok {
 			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	case *appsv1.StatefulSet:
-		o.Spec.Replicas = ptr.To(ptr.Deref(o.Spec.Replicas, 1))
+		o.Spec.Replicas = new(ptr.Deref(o.Spec.Replicas, 1))
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		admitStatefulSetStrategy(p, &o.Spec)
 		if was, ok := old.(*appsv1.StatefulSet); ok {

@@ -8,7 +8,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 )
 
 func TestRulesWithEqualPeersAreMerged(t *testing.T) {
@@ -16,7 +15,7 @@ func TestRulesWithEqualPeersAreMerged(t *testing.T) {
 	all := []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
 	own := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{}}}
 	port := func(n int) []networkingv1.NetworkPolicyPort {
-		return []networkingv1.NetworkPolicyPort{{Port: ptr.To(intstr.FromInt(n))}}
+		return []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromInt(n))}}
 	}
 	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}
 	for i := range 10_000 {

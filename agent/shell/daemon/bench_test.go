@@ -21,7 +21,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent"
 	"towtank/agent/apis/kubernetes"
@@ -101,15 +100,15 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 		},
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports: []discoveryv1.EndpointPort{
-			{Name: ptr.To(""), Port: ptr.To(int32(8080)), Protocol: ptr.To(corev1.ProtocolTCP)},
+			{Name: new(""), Port: new(int32(8080)), Protocol: new(corev1.ProtocolTCP)},
 		},
 	}
 	for e := range endpoints {
 		k := i*4 + e
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
 			Addresses:  []string{fmt.Sprintf("10.%d.%d.%d", 100+k>>16, k>>8&0xff, k&0xff)},
-			Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)},
-			NodeName:   ptr.To("n2"),
+			Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
+			NodeName:   new("n2"),
 		})
 	}
 	return s

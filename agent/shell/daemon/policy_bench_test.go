@@ -26,7 +26,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/record"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent"
 	"towtank/agent/boundary"
@@ -53,7 +52,7 @@ func benchPolicy(namespace string, i, port int) *networkingv1.NetworkPolicy {
 		Spec: networkingv1.NetworkPolicySpec{PodSelector: metav1.LabelSelector{MatchLabels: app(i)},
 			Ingress: []networkingv1.NetworkPolicyIngressRule{{
 				From:  []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{MatchLabels: app(i + 1)}}},
-				Ports: []networkingv1.NetworkPolicyPort{{Port: ptr.To(intstr.FromInt(port))}},
+				Ports: []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromInt(port))}},
 			}}},
 	}
 }

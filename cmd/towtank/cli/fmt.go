@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
 
 	"towtank/scenarios/lang"
@@ -87,10 +88,7 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 		}
 	}
 	if o.diff && differs {
-		fmt.Fprintf(t.out, "--- %s\n+++ %s, formatted\n", name, name)
-		for _, line := range diff(splitLines(data), splitLines(text)) {
-			fmt.Fprintln(t.out, line)
-		}
+		fmt.Fprint(t.out, udiff.Unified(name, name+", formatted", string(data), string(text)))
 	}
 	switch {
 	case o.write && path == stdin:

@@ -9,6 +9,7 @@ import (
 	"towtank/internal/try/finding"
 	"towtank/internal/try/inputs"
 	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/unchecked"
 	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 )
@@ -70,7 +71,7 @@ func (in *tryInput) dropInvalid(err error) bool {
 			continue
 		}
 		f := inputs.Failure{Name: invalid.File, Err: invalid, Tolerated: found.Unresolved[invalid.File]}
-		found.Unchecked = append(found.Unchecked, plan.Unchecked{Key: filepath.Base(f.Name),
+		found.Unchecked = append(found.Unchecked, unchecked.Part{Key: filepath.Base(f.Name),
 			Check: finding.InputNotRead, Why: f.Name + " was not read completely",
 			Content: string(found.Files[i].Data)})
 		found.Files = slices.Delete(found.Files, i, i+1)

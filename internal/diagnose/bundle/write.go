@@ -18,7 +18,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent/inspect/snapshot"
 	"towtank/lib/version"
@@ -260,7 +259,7 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previous bool) (data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.NodeTimeout)
 	defer cancel()
-	o := &corev1.PodLogOptions{Container: container, Previous: previous, TailLines: ptr.To[int64](maxLogLines)}
+	o := &corev1.PodLogOptions{Container: container, Previous: previous, TailLines: new(int64(maxLogLines))}
 	stream, err := s.Kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, o).Stream(ctx)
 	if err == nil {
 		data, err = io.ReadAll(stream)

@@ -19,7 +19,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/scheme"
-	"k8s.io/utils/ptr"
 
 	"towtank/internal/peer"
 	"towtank/internal/remote"
@@ -108,7 +107,7 @@ func largeAgentList() (list corev1.PodList) {
 		p.Name = fmt.Sprint("agent", i)
 		p.Namespace = metav1.NamespaceSystem
 		p.Labels = map[string]string{"app.kubernetes.io/name": "towtank", "app.kubernetes.io/component": "agent"}
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Controller: new(true)}}
 		p.Spec = corev1.PodSpec{NodeName: fmt.Sprint("node", i), HostNetwork: true, Containers: []corev1.Container{{}}}
 		list.Items = append(list.Items, *p)
 	}

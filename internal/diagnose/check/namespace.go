@@ -13,7 +13,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"towtank/internal/remote"
 	"towtank/lib/cleanup"
@@ -86,7 +85,7 @@ func (s *testNamespace) create(ctx context.Context) error {
 		ObjectMeta: metav1.ObjectMeta{Name: serviceName, Labels: s.serviceLabels},
 		Spec: corev1.ServiceSpec{
 			Type:           corev1.ServiceTypeNodePort,
-			IPFamilyPolicy: ptr.To(corev1.IPFamilyPolicyPreferDualStack),
+			IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
 			Selector:       map[string]string{labelKey: serviceName},
 			Ports: []corev1.ServicePort{
 				{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: peerPort, TargetPort: intstr.FromInt32(peerPort)},

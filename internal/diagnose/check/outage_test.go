@@ -17,7 +17,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
@@ -38,7 +37,7 @@ func (a answers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func renewedLease() *coordinationv1.Lease {
 	return &coordinationv1.Lease{
-		Spec: coordinationv1.LeaseSpec{HolderIdentity: ptr.To("c-1"), RenewTime: ptr.To(metav1.NowMicro())},
+		Spec: coordinationv1.LeaseSpec{HolderIdentity: new("c-1"), RenewTime: new(metav1.NowMicro())},
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
+
+	"towtank/agent/boundary"
 )
 
 // fakeAPI is an API server for any resource. It has resourceVersions, preconditions and watches, but no validation.
@@ -126,7 +128,7 @@ func (f *fakeAPI) watch(w http.ResponseWriter, r *http.Request) {
 	f.watchers[events] = resource
 	history := f.history
 	f.mu.Unlock()
-	after := parseVersion(r.URL.Query().Get("resourceVersion"))
+	after := boundary.ParseVersion(r.URL.Query().Get("resourceVersion"))
 	for _, e := range history {
 		if e.resource == resource && e.version > after {
 			_, _ = w.Write(e.data)
@@ -211,7 +213,7 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 		delete(f.objects[resource], key)
 	}
 	data := event(what, o)
-	f.history = append(f.history, pastEvent{resource, versionOf(o), data})
+	f.history = append(f.history, pastEvent{resource, boundary.VersionOf(o), data})
 	for events, watched := range f.watchers {
 		if watched == resource {
 			events <- data

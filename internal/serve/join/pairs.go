@@ -2,7 +2,6 @@ package join
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
+	"towtank/agent/boundary"
 	"towtank/sim/kube"
 )
 
@@ -47,13 +47,6 @@ type watchEvent struct {
 	object
 	deleted bool
 }
-
-func parseVersion(version string) uint64 {
-	n, _ := strconv.ParseUint(version, 10, 64)
-	return n
-}
-
-func versionOf(o metav1.Object) uint64 { return parseVersion(o.GetResourceVersion()) }
 
 // pair returns the objectPair that links the real and the simulated version of the given object. It creates the pair if
 // necessary.
@@ -180,7 +173,7 @@ func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 			p.state = inSync
 			n.storeLocal(id, nil)
 		}
-	case event.deleted, p.real != nil && versionOf(event) <= versionOf(p.real):
+	case event.deleted, p.real != nil && boundary.VersionOf(event) <= boundary.VersionOf(p.real):
 	case same && (local == nil || local.GetUID() != p.copyUID):
 		p.real = event.object // the simulator has deleted its copy
 	case same:

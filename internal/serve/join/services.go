@@ -6,7 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"towtank/agent/serviceip"
 	"towtank/sim/kube"
@@ -25,9 +24,9 @@ func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 		return
 	}
 	slice.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{address.String()},
-		Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)}}}
-	slice.Ports = []discoveryv1.EndpointPort{{Name: ptr.To("https"), Port: ptr.To[int32](apiPort),
-		Protocol: ptr.To(corev1.ProtocolTCP)}}
+		Conditions: discoveryv1.EndpointConditions{Ready: new(true)}}}
+	slice.Ports = []discoveryv1.EndpointPort{{Name: new("https"), Port: new(int32(apiPort)),
+		Protocol: new(corev1.ProtocolTCP)}}
 }
 
 // ensureAPIServerSlice creates an EndpointSlice for the Service default/kubernetes in the simulator, if the real API
@@ -92,7 +91,7 @@ func (n *Nodes) assignLoadBalancers() {
 			}
 			used[address.String()] = true
 			service.Status.LoadBalancer.Ingress = append(service.Status.LoadBalancer.Ingress,
-				corev1.LoadBalancerIngress{IP: address.String(), IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)})
+				corev1.LoadBalancerIngress{IP: address.String(), IPMode: new(corev1.LoadBalancerIPModeVIP)})
 		}
 		if _, err := n.world.Kube.UpdateStatus(service); err != nil {
 			n.warn("assigning an address to Service %s/%s: %v", service.Namespace, service.Name, err)

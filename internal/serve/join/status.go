@@ -61,7 +61,7 @@ func setContainerStatuses(pod *corev1.Pod) {
 	}
 	running := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: began}}
 	status := func(c corev1.Container, state corev1.ContainerState) corev1.ContainerStatus {
-		return corev1.ContainerStatus{Name: c.Name, Image: c.Image, Ready: ready, Started: ptr.To(state.Running != nil),
+		return corev1.ContainerStatus{Name: c.Name, Image: c.Image, Ready: ready, Started: new(state.Running != nil),
 			State: state}
 	}
 	known := pod.Status.ContainerStatuses // the simulated kubelet reports exits and restarts

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"towtank/agent/boundary"
 	"towtank/sim/kube"
 )
 
@@ -88,16 +89,16 @@ func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 	} else if err != nil {
 		return err
 	}
-	version := parseVersion(list.GetResourceVersion())
+	version := boundary.ParseVersion(list.GetResourceVersion())
 	newest := uint64(0)
 	listed := map[objectID]bool{}
 	for i := range list.Items {
-		newest = max(newest, versionOf(&list.Items[i]))
+		newest = max(newest, boundary.VersionOf(&list.Items[i]))
 		listed[idOf(kind, &list.Items[i])] = true
 	}
 	return n.await(ctx, func() bool {
 		for id, p := range n.pairs {
-			if id.kind == kind && !listed[id] && p.real != nil && versionOf(p.real) <= version {
+			if id.kind == kind && !listed[id] && p.real != nil && boundary.VersionOf(p.real) <= version {
 				return false // its deletion has not arrived
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
+	"towtank/agent/boundary"
 	"towtank/sim/kube"
 	"towtank/sim/kube/resources"
 )
@@ -134,7 +135,7 @@ func (s *kindWatcher) event(raw any, deleted bool) error {
 	s.deliver(raw, deleted)
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.watchedVersion[s.kind] = versionOf(raw.(object))
+	s.n.watchedVersion[s.kind] = boundary.VersionOf(raw.(object))
 	return nil
 }
 
@@ -158,14 +159,14 @@ func (s *kindWatcher) Replace(list []any, version string) error {
 	}
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.clientByKind[s.kind], s.n.watchedVersion[s.kind] = s.client, parseVersion(version)
+	s.n.clientByKind[s.kind], s.n.watchedVersion[s.kind] = s.client, boundary.ParseVersion(version)
 	for id, p := range s.n.pairs {
 		switch {
 		case id.kind != s.kind || listed[id]:
 		case p.real == nil: // the deletion event may have been lost with the previous watch
 			p.deletedUID = ""
 			s.n.dropIfUnused(id)
-		case version == "" || versionOf(p.real) <= parseVersion(version):
+		case version == "" || boundary.VersionOf(p.real) <= boundary.ParseVersion(version):
 			s.n.handleWatchEvent(id, watchEvent{p.real, true})
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"towtank/internal/try/facts"
 	"towtank/internal/try/finding"
 	"towtank/internal/try/model"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/needs"
 	"towtank/internal/try/policy"
 	"towtank/lib/lists"
 )
@@ -91,7 +91,7 @@ func reportBlockedHosts(p *Pass) {
 
 // outsideEndpoints returns the places at which a configured host may be: its IP address or, for a name, every outside
 // network. It returns nil if the host may be part of the cluster, whose known addresses are in the list inside.
-func (p *Pass) outsideEndpoints(n plan.Need, inside []netip.Prefix) (out []policy.Endpoint) {
+func (p *Pass) outsideEndpoints(n needs.Need, inside []netip.Prefix) (out []policy.Endpoint) {
 	ip, err := netip.ParseAddr(n.Host)
 	if err != nil {
 		if p.IsOutsideName(n.Host) && p.Plan.ServedNames[n.Host] == "" {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"towtank/internal/try/finding"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/needs"
 )
 
 var configuredServiceMissing = &Check{
@@ -16,8 +16,8 @@ var configuredServiceMissing = &Check{
 		if p.Plan == nil || p.earlier == nil {
 			return
 		}
-		has := func(list []plan.Need, n plan.Need) bool {
-			return slices.ContainsFunc(list, func(other plan.Need) bool {
+		has := func(list []needs.Need, n needs.Need) bool {
+			return slices.ContainsFunc(list, func(other needs.Need) bool {
 				other.Field = n.Field
 				other.Port = n.Port
 				return other == n

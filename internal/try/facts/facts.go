@@ -24,6 +24,7 @@ import (
 	"towtank/internal/try/model"
 	"towtank/internal/try/names"
 	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/needs"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 )
@@ -71,7 +72,7 @@ type Facts struct {
 
 // Need is a Service or an outside host that a workload is configured to connect to.
 type Need struct {
-	plan.Need
+	needs.Need
 	From *model.Workload
 	// To is nil for an outside host. Lines are the ports of the target that the workload may be using.
 	To    *Service

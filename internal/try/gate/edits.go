@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"towtank/internal/try/facts"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/sim/kubelet"
 )
@@ -27,8 +27,8 @@ type edits struct {
 
 // objectsOf returns the fields of each object in the manifests from which the cluster was built. The keys are IDs such
 // as "Deployment shop/web".
-func objectsOf(c *facts.Facts) map[string]plan.Fields {
-	out := map[string]plan.Fields{}
+func objectsOf(c *facts.Facts) map[string]untyped.Fields {
+	out := map[string]untyped.Fields{}
 	if c.Plan != nil {
 		for id, fields := range c.Plan.Objects {
 			if !strings.HasPrefix(id, "Pod ") {

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 )
 
 // selectorWords is the set of words in the selectors of some objects. It has every label key that those selectors read.
@@ -23,7 +23,7 @@ var (
 // collect adds the words of all selectors in a decoded JSON value. inSelector is set if the value is part of one.
 func (s selectorWords) collect(value any, inSelector bool) {
 	switch v := value.(type) {
-	case plan.Fields:
+	case untyped.Fields:
 		s.collect(map[string]any(v), inSelector)
 	case map[string]any:
 		for key, inner := range v {
@@ -45,7 +45,7 @@ func (s selectorWords) collect(value any, inSelector bool) {
 
 // isUnreadLabel reports whether the field at the given path of an object is a label that cannot affect a connection.
 // Selectors read only the labels of Pods, Namespaces and Nodes.
-func (s selectorWords) isUnreadLabel(object plan.Fields, path string) bool {
+func (s selectorWords) isUnreadLabel(object untyped.Fields, path string) bool {
 	parent, key, isLabel := strings.Cut(path, "metadata.labels.")
 	if !isLabel || systemLabel.MatchString(key) {
 		return false

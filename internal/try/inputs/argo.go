@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 )
@@ -21,7 +21,7 @@ import (
 func (f *follower) applicationSources(r reference) (out []source, err error) {
 	all := r.Maps("spec", "sources")
 	if all == nil {
-		all = []plan.Fields{r.Map("spec", "source")}
+		all = []untyped.Fields{r.Map("spec", "source")}
 	}
 	for _, s := range all {
 		from := source{namespace: r.Text("spec", "destination", "namespace")}
@@ -71,7 +71,7 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 // addArgoValues adds the Helm values, parameters and flags of an Argo CD source to the Release *to. s is that source,
 // and r is its Application. The slice sources has all sources of the Application, because a values file may come from
 // another source.
-func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, sources []plan.Fields) error {
+func (f *follower) addArgoValues(to *Release, r reference, s untyped.Fields, sources []untyped.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
 		of := s
@@ -124,7 +124,7 @@ func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, source
 
 // applySourceOverrides returns the Argo CD source s, patched with the override files in the source's directory. It
 // applies .argocd-source.yaml first, and then .argocd-source-APPLICATION.yaml. Missing files are skipped.
-func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan.Fields, error) {
+func (f *follower) applySourceOverrides(s untyped.Fields, application string) (untyped.Fields, error) {
 	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
 		file, err := f.locate("", filepath.Join(s.Text("path"), name))
 		if err != nil {
@@ -149,7 +149,7 @@ func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan
 
 // mergePatch returns a copy of o with patch merged into it recursively, like a JSON merge patch (RFC 7386). A null in
 // patch is stored as nil.
-func mergePatch(o, patch plan.Fields) map[string]any {
+func mergePatch(o, patch untyped.Fields) map[string]any {
 	out := map[string]any{}
 	maps.Copy(out, o)
 	for name, value := range patch {
@@ -164,7 +164,7 @@ func mergePatch(o, patch plan.Fields) map[string]any {
 // withBuildEnvironment expands Argo CD's build environment variables, such as $ARGOCD_APP_NAME, in text. The values
 // come from the Application r and its source s. The commit hash is a fixed placeholder, so that two versions of the
 // input get the same value. It fails on $KUBE_VERSION and $KUBE_API_VERSIONS, whose values are not known.
-func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, err error) {
+func withBuildEnvironment(text string, r reference, s untyped.Fields) (_ string, err error) {
 	commit := strings.Repeat("a", 40)
 	known := map[string]string{"NAME": r.Text("metadata", "name"), "PROJECT_NAME": r.Text("spec", "project"),
 		"NAMESPACE": r.Text("spec", "destination", "namespace"), "SOURCE_PATH": s.Text("path"),
@@ -195,8 +195,8 @@ var (
 // generators are supported.
 func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
-	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
-		"metadata": plan.Fields{"name": r.Text("spec", "template", "metadata", "name")},
+	template, _ := json.Marshal(untyped.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
+		"metadata": untyped.Fields{"name": r.Text("spec", "template", "metadata", "name")},
 		"spec":     r.Map("spec", "template", "spec")}) // it came from JSON
 	for _, g := range r.Maps("spec", "generators") {
 		elements, err := f.gitDirectoryParameters(g.Map("git"))
@@ -231,7 +231,7 @@ func (f *follower) applicationSetSources(r reference) ([]source, error) {
 
 // gitDirectoryParameters returns the template parameters for each directory that an ApplicationSet's git generator
 // matches.
-func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fields, err error) {
+func (f *follower) gitDirectoryParameters(generator untyped.Fields) (out []untyped.Fields, err error) {
 	excluded := map[string]bool{}
 	for _, d := range generator.Maps("directories") {
 		pattern := d.Text("path")
@@ -249,7 +249,7 @@ func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fie
 	}
 	for _, name := range lists.SortedKeys(excluded) {
 		if info, err := os.Stat(filepath.Join(f.root, name)); err == nil && info.IsDir() && !excluded[name] {
-			out = append(out, plan.Fields{"path": name, "path.path": name, "path.basename": filepath.Base(name)})
+			out = append(out, untyped.Fields{"path": name, "path.path": name, "path.basename": filepath.Base(name)})
 		}
 	}
 	return out, nil

@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 )
@@ -19,7 +19,7 @@ import (
 // artifactOf looks up the ExternalArtifact that the Flux object r names in its sourceRef. It returns the
 // ArtifactGenerator that produces the artifact, and the artifact's entry in that generator's spec.artifacts. Both
 // results are nil if there is no such generator.
-func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
+func (f *follower) artifactOf(r reference) (generator, artifact untyped.Fields) {
 	ref := r.Map("spec", "sourceRef")
 	for _, id := range lists.SortedKeys(f.objects) {
 		if ref.Text("kind") != "ExternalArtifact" ||
@@ -48,8 +48,8 @@ var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 //
 // The artifact is never built; its files are read in the repository. So the function fails unless the artifact only
 // copies whole directories of one source, and keeps their relative positions.
-func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, artifactPath string) (
-	ref plan.Fields, inside string, dirs []string, err error,
+func (f *follower) resolveArtifactPath(generator, artifact untyped.Fields, artifactPath string) (
+	ref untyped.Fields, inside string, dirs []string, err error,
 ) {
 	var origins [][2]string // the alias of a source, and the directory in it that becomes the root
 	for _, step := range artifact.Maps("copy") {
@@ -75,7 +75,7 @@ func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, artifact
 
 // sourceIgnore returns a predicate that reports whether the given Flux GitRepository excludes a file. The predicate
 // uses the patterns in the .sourceignore file at the repository's root, and in spec.ignore.
-func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
+func (f *follower) sourceIgnore(repository untyped.Fields) func(file string) bool {
 	var text []byte
 	if file, err := f.locate("", ".sourceignore"); err == nil {
 		text, _ = manifest.ReadFile(file) // a directory has no patterns

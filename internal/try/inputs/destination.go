@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 )
 
 // Flux and Argo CD objects may deploy to several clusters, but only one cluster is simulated.
 
 // destination returns the name, server URL or kubeconfig name of the cluster to which the Flux or Argo CD object o
 // deploys. It returns "" for the cluster in which Flux or Argo CD runs.
-func destination(o plan.Fields) string {
+func destination(o untyped.Fields) string {
 	to := o.Map("spec", "destination")
 	kubeConfig := o.Map("spec", "kubeConfig")
 	name := cmp.Or(to.Text("name"), strings.TrimSuffix(to.Text("server"), "/"),
@@ -47,14 +47,14 @@ func (f *follower) keepOneCluster() {
 }
 
 func (f *follower) dropOtherClusters() (chosen string) {
-	has := func(m appliedManifest, is func(plan.Fields) bool) bool {
+	has := func(m appliedManifest, is func(untyped.Fields) bool) bool {
 		return slices.ContainsFunc(objectsIn(m.Data), is)
 	}
-	isOther := func(o plan.Fields) bool {
+	isOther := func(o untyped.Fields) bool {
 		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
 		return sourcesByKind[o.Text("kind")+" "+group] == nil
 	}
-	for _, is := range []func(plan.Fields) bool{isOther, isWorkloadOrService} {
+	for _, is := range []func(untyped.Fields) bool{isOther, isWorkloadOrService} {
 		if i := slices.IndexFunc(f.applied, func(m appliedManifest) bool { return has(m, is) }); i >= 0 {
 			chosen = f.applied[i].by.cluster
 		}
@@ -71,6 +71,6 @@ func (f *follower) dropOtherClusters() (chosen string) {
 	return chosen
 }
 
-func isWorkloadOrService(o plan.Fields) bool {
+func isWorkloadOrService(o untyped.Fields) bool {
 	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
 }

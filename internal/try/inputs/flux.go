@@ -11,18 +11,18 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 )
 
 // fluxURL returns the spec.url of a Flux source, such as a GitRepository, or "" if the input lacks the source. ref is
 // the sourceRef field of the Flux object r.
-func (f *follower) fluxURL(r reference, ref plan.Fields) string {
+func (f *follower) fluxURL(r reference, ref untyped.Fields) string {
 	return f.fluxSource(r, ref).Text("spec", "url")
 }
 
-func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
+func (f *follower) fluxSource(r reference, ref untyped.Fields) untyped.Fields {
 	return f.objects[ref.Text("kind")+" "+cmp.Or(ref.Text("namespace"), r.namespace)+"/"+ref.Text("name")]
 }
 
@@ -48,7 +48,7 @@ func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
 		overlay["namespace"] = namespace
 	}
 	if pairs := spec.Map("commonMetadata", "labels"); pairs != nil {
-		overlay["labels"] = []plan.Fields{{"pairs": pairs}}
+		overlay["labels"] = []untyped.Fields{{"pairs": pairs}}
 	}
 	if spec["ignoreMissingComponents"] == true {
 		overlay["components"] = slices.DeleteFunc(slices.Clone(spec.List("components")), func(name any) bool {
@@ -61,7 +61,7 @@ func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
 		return (filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml") || isIgnored(file)
 	}}
 	if post := spec.Map("postBuild"); post != nil {
-		from.variables = &variables{values: plan.Fields{}}
+		from.variables = &variables{values: untyped.Fields{}}
 		for _, ref := range post.Maps("substituteFrom") {
 			if o := f.fluxSource(r, ref); o.Text("kind") == "ConfigMap" {
 				maps.Copy(from.variables.values, o.Map("data"))
@@ -76,7 +76,7 @@ func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
 
 // variables holds the postBuild variables of a Flux Kustomization, and records problems with their substitution.
 type variables struct {
-	values plan.Fields
+	values untyped.Fields
 	// incomplete is set if more variables may be defined in an object that was not read, such as a Secret. unresolved
 	// is set once a variable was left unsubstituted.
 	incomplete, unresolved bool
@@ -89,7 +89,7 @@ var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*)|([:/#%^,][^}]*))
 
 // substitute returns text with Flux's postBuild variables replaced by their values. text is the YAML of the object o.
 // The text is returned unchanged if a label or annotation of the object disables substitution.
-func (v *variables) substitute(o plan.Fields, text []byte) []byte {
+func (v *variables) substitute(o untyped.Fields, text []byte) []byte {
 	const key = "kustomize.toolkit.fluxcd.io/substitute"
 	if cmp.Or(o.Text("metadata", "labels", key), o.Text("metadata", "annotations", key)) == "disabled" {
 		return text

@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/internal/try/finding"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
@@ -34,7 +34,7 @@ const maxReferences = 2000
 
 // reference is a Flux or Argo CD object that refers to manifests, such as a HelmRelease or an Application.
 type reference struct {
-	plan.Fields
+	untyped.Fields
 	id, namespace, file string
 	// origin is the entry of Set.origins for the object's file, or "" if another reference produced the object.
 	origin string
@@ -67,7 +67,7 @@ type follower struct {
 	remotes           []string
 	pending, followed []reference
 	applied           []appliedManifest
-	objects           map[string]plan.Fields // by ID
+	objects           map[string]untyped.Fields // by ID
 	// covered is the set of real paths of the files and directories that references have read.
 	covered map[string]bool
 	// dirs are the directories that references name. owners maps each workload and Service to the ID of the reference
@@ -82,7 +82,7 @@ var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 // returns the root directory of the repository. It does nothing and returns "" if the input mentions no Flux or Argo CD
 // API group, or if none of the command-line arguments is an existing path.
 func (s *Set) followReferences(args []string) (root string, _ error) {
-	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
+	f := &follower{Set: s, objects: map[string]untyped.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
 	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
 	if !slices.ContainsFunc(s.Files, refers) || !f.findRoot(args) {
@@ -166,9 +166,9 @@ func repositoryName(url string) string {
 	return url[strings.LastIndexAny(url, "/: ")+1:]
 }
 
-func objectsIn(data []byte) (out []plan.Fields) {
+func objectsIn(data []byte) (out []untyped.Fields) {
 	for _, o := range manifest.Read(data).Objects {
-		var fields plan.Fields
+		var fields untyped.Fields
 		_ = json.Unmarshal(o.JSON, &fields) // package plan reports malformed objects
 		out = append(out, fields)
 	}
@@ -281,7 +281,7 @@ func (f *follower) addPart(r reference, p *renderedSource) error {
 	return nil
 }
 
-func objectKey(o plan.Fields) [4]string {
+func objectKey(o untyped.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
@@ -292,7 +292,7 @@ func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	for _, p := range parts {
 		all = append(all, p.YAML...)
 	}
-	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isWorkloadOrService(o) })
+	objects := slices.DeleteFunc(objectsIn(all), func(o untyped.Fields) bool { return !isWorkloadOrService(o) })
 	for _, o := range objects {
 		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
 			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",

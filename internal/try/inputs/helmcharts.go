@@ -10,7 +10,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 )
 
 // chartRequest is a message from the child process that runs kustomize to its parent. It requests rendering one entry
@@ -33,7 +33,7 @@ type chartReply struct {
 
 // newChartRequest builds the request to render one entry of helmCharts. k is the kustomization that contains the entry,
 // and dir is its directory. The values files are read in the order in which kustomize passes them to helm.
-func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequest, error) {
+func (r *renderer) newChartRequest(dir string, k, entry untyped.Fields) (*chartRequest, error) {
 	request := &chartRequest{Home: cmp.Or(k.Text("helmGlobals", "chartHome"), "charts")}
 	if !filepath.IsAbs(request.Home) {
 		request.Home = filepath.Join(dir, request.Home)
@@ -76,7 +76,7 @@ func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequ
 // inflate renders one Helm chart of the kustomization k, and returns the objects as YAML. entry is the chart's element
 // in the kustomization's helmCharts, and dir is the kustomization's directory. inflate runs in the child process for
 // kustomize, which cannot run helm, so it asks the parent process to render the chart.
-func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
+func (r *renderer) inflate(dir string, k, entry untyped.Fields) ([]byte, error) {
 	request, err := r.newChartRequest(dir, k, entry)
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 // handleChartRequest finds and renders a Helm chart on behalf of the child process that runs kustomize. It is called in
 // the parent process.
 func (s *Set) handleChartRequest(request *chartRequest) chartReply {
-	var entry plan.Fields
+	var entry untyped.Fields
 	_ = json.Unmarshal(request.Entry, &entry) // the renderer has written it
 	c := remoteChart{entry.Text("repo"), entry.Text("name"), entry.Text("version")}
 	dir := filepath.Join(request.Home, c.name)

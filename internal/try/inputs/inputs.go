@@ -20,7 +20,8 @@ import (
 	"strings"
 
 	"towtank/internal/try/finding"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
@@ -54,7 +55,7 @@ type Set struct {
 	// Unread has findings about manifests that may matter but could not be read.
 	Unread []finding.Finding
 	// Unchecked are the files that may become manifests, and that were not read or only in part.
-	Unchecked []plan.Unchecked
+	Unchecked []unchecked.Part
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 	// Served has the options of towtank serve, or is nil if no input comes from there.
@@ -72,7 +73,7 @@ type Set struct {
 	// broken has the references that Flux or Argo CD could not render either.
 	broken map[string]error
 	// NamespaceLabels has the labels that Argo CD adds to each namespace.
-	NamespaceLabels map[string]plan.Fields
+	NamespaceLabels map[string]untyped.Fields
 	// Unresolved is true for the names of the Files that were not fully rendered, because a Flux variable was not
 	// substituted or an Argo CD plugin was not run.
 	Unresolved map[string]bool
@@ -132,7 +133,7 @@ func newSet(o Options) *Set {
 	return &Set{options: o, skippedByReason: map[string][]string{}, seenDirs: map[string]bool{},
 		origins: map[string]string{}, kustomized: map[string]*renderResult{}, Referred: map[string]error{},
 		Unresolved: map[string]bool{}, broken: map[string]error{}, pullResults: map[string]error{},
-		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]plan.Fields{}}
+		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]untyped.Fields{}}
 }
 
 // Failure describes a chart or kustomization that could not be fetched or rendered, or was rendered only in part.

@@ -14,7 +14,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/lib/manifest"
 	"towtank/scenarios/lang"
@@ -52,7 +52,7 @@ func (s *Set) readKustomization(dir string) error {
 // kustomize renders the kustomization in dir, like kubectl kustomize. It first merges extraFields, which may be nil,
 // into the kustomization. Remote resources are not fetched, and plugins are not run. If some entries of the
 // kustomization had to be skipped, it returns both the partial result and an error.
-func (s *Set) kustomize(dir string, extraFields plan.Fields) (*renderResult, error) {
+func (s *Set) kustomize(dir string, extraFields untyped.Fields) (*renderResult, error) {
 	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
 	result := s.kustomized[absolute]
 	if result == nil || len(extraFields) > 0 {

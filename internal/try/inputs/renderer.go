@@ -19,7 +19,7 @@ import (
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/manifest"
 )
 
@@ -62,7 +62,7 @@ func (r *renderResult) describeSkipped() string {
 // runRenderer starts a child process that renders the kustomization in dir, and returns the result. Meanwhile, it
 // renders any Helm charts that the child requests. dir must be absolute. The child first merges extraFields, which may
 // be nil, into the kustomization.
-func (s *Set) runRenderer(dir string, extraFields plan.Fields) (*renderResult, error) {
+func (s *Set) runRenderer(dir string, extraFields untyped.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ type renderer struct {
 	inflated map[string][]byte
 	// edit is merged into the kustomization in the directory root.
 	root    string
-	edit    plan.Fields
+	edit    untyped.Fields
 	parent  *gob.Encoder
 	replies chan chartReply
 }

@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 )
@@ -26,7 +26,7 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 		return data, nil
 	}
 	data, err := r.readLimited(path)
-	var k plan.Fields
+	var k untyped.Fields
 	if err != nil || !slices.Contains(kustomizationNames, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
 		return data, err
 	}
@@ -87,8 +87,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 
 // applyEdit merges extraFields into the kustomization k, as Flux and Argo CD do, and returns the result. Lists are
 // appended to, maps are merged, and other fields are replaced. The maps in k are modified in place.
-func applyEdit(k, extraFields plan.Fields) plan.Fields {
-	out := plan.Fields{}
+func applyEdit(k, extraFields untyped.Fields) untyped.Fields {
+	out := untyped.Fields{}
 	maps.Copy(out, k)
 	for name, value := range extraFields {
 		switch has := k.Map(name); {
@@ -158,7 +158,7 @@ func (r *renderResult) namespaces() (out []string) {
 	return out
 }
 
-func removeEntry(o plan.Fields, list, text string) {
+func removeEntry(o untyped.Fields, list, text string) {
 	o[list] = slices.DeleteFunc(o.List(list), func(entry any) bool { return entry == text })
 }
 
@@ -170,7 +170,7 @@ func isFileOutside(dir, name string) bool {
 
 // targetPatches returns the patches of the kustomization k. It gives an explicit target to each strategic merge patch
 // that has none. Without a target, kustomize would fail on a patch for an object that could not be rendered.
-func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
+func (r *renderer) targetPatches(dir string, k untyped.Fields) (out []untyped.Fields) {
 	for _, patch := range k.Maps("patches") {
 		text := []byte(patch.Text("patch"))
 		if name := patch.Text("path"); name != "" && !isFileOutside(dir, name) {
@@ -183,9 +183,9 @@ func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) 
 		}
 		for _, o := range objects {
 			data, _ := yaml.Marshal(o) // it came from JSON
-			target := plan.Fields{"kind": o.Text("kind"), "namespace": o.Text("metadata", "namespace"),
+			target := untyped.Fields{"kind": o.Text("kind"), "namespace": o.Text("metadata", "namespace"),
 				"name": regexp.QuoteMeta(o.Text("metadata", "name"))}
-			out = append(out, plan.Fields{"patch": string(data), "target": target, "options": patch["options"]})
+			out = append(out, untyped.Fields{"patch": string(data), "target": target, "options": patch["options"]})
 		}
 	}
 	return out

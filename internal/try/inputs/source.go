@@ -14,7 +14,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 	"towtank/scenarios/lang"
@@ -33,9 +33,9 @@ type source struct {
 	// skips reports whether a file of a plain directory is left out. It may be nil.
 	skips func(path string) bool
 	// edit is merged into the kustomization of the directory, or into one that lists its files.
-	edit plan.Fields
+	edit untyped.Fields
 	// overlays are kustomizations without resources, which are applied in turn to a rendered chart.
-	overlays []plan.Fields
+	overlays []untyped.Fields
 	// namespace is the default for objects that have no namespace.
 	namespace string
 	// variables is nil if none are substituted.
@@ -70,7 +70,7 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 		err = f.addKustomization(p, from.dir, from.edit)
 	default:
 		err = f.addDirectory(p, from)
-		from.overlays = []plan.Fields{from.edit}
+		from.overlays = []untyped.Fields{from.edit}
 	}
 	for _, overlay := range from.overlays {
 		if err == nil && len(overlay) > 0 {
@@ -111,7 +111,7 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 		}
 	}
 	p.YAML = out
-	var written []plan.Fields
+	var written []untyped.Fields
 	for _, m := range p.files {
 		written = append(written, objectsIn(m.Data)...)
 	}
@@ -123,7 +123,7 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 
 // addKustomization renders the kustomization in dir, and adds the resulting objects to p. It first merges extraFields
 // into the kustomization.
-func (f *follower) addKustomization(p *renderedSource, dir string, extraFields plan.Fields) error {
+func (f *follower) addKustomization(p *renderedSource, dir string, extraFields untyped.Fields) error {
 	inside, _ := relativeInside(f.root, dir)
 	for _, name := range extraFields.Texts("components") {
 		if _, err := f.locate("", filepath.Join(inside, name)); err != nil {
@@ -184,7 +184,7 @@ func (p *renderedSource) add(more *renderResult) {
 // applyOverlay transforms the rendered objects in p with the kustomization k. It runs kustomize with those objects as
 // the only resources of k, and replaces them with the output. The paths in the field components of k are relative to
 // p.dir.
-func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
+func (f *follower) applyOverlay(p *renderedSource, k untyped.Fields) error {
 	scratch, err := newTempDir()
 	if err != nil {
 		return err
@@ -221,8 +221,8 @@ func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 // overlayOf returns a kustomization with the kustomize settings of a Flux or Argo CD object. The parameter from is the
 // part of the object's spec that holds these settings. Only the fields that mean the same in a kustomization and may
 // affect connections are copied, such as namespace and patches.
-func overlayOf(from plan.Fields) plan.Fields {
-	out := plan.Fields{}
+func overlayOf(from untyped.Fields) untyped.Fields {
+	out := untyped.Fields{}
 	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
 		"replicas", "patches", "components"} {
 		if from[name] != nil {
@@ -234,7 +234,7 @@ func overlayOf(from plan.Fields) plan.Fields {
 
 // refuseFields returns an error if the object o sets any of the given unsupported fields. Each path has the dotted form
 // "helm.fileParameters".
-func refuseFields(o plan.Fields, paths ...string) error {
+func refuseFields(o untyped.Fields, paths ...string) error {
 	for _, path := range paths {
 		names := strings.Split(path, ".")
 		if o.Map(names[:len(names)-1]...)[names[len(names)-1]] != nil {
@@ -257,7 +257,7 @@ func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool)
 	return err
 }
 
-func (r *Release) addObject(values plan.Fields) {
+func (r *Release) addObject(values untyped.Fields) {
 	if values != nil {
 		data, _ := json.Marshal(values) // it came from JSON
 		r.values = append(r.values, data)

@@ -10,7 +10,8 @@ import (
 	"strings"
 
 	"towtank/internal/try/finding"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/lib/manifest"
 )
@@ -77,7 +78,7 @@ func (s *Set) findUnchecked(args []string, root string) {
 				break
 			}
 		}
-		u := plan.Unchecked{Key: "file " + key, Check: finding.InputNotRead, Object: s.unreadFiles[path],
+		u := unchecked.Part{Key: "file " + key, Check: finding.InputNotRead, Object: s.unreadFiles[path],
 			File: filepath.ToSlash(s.displayPaths(s.shortPath(path))), Line: 1, Content: string(data) + "\n"}
 		if err != nil {
 			u.Content = s.displayPaths(err.Error())
@@ -161,7 +162,7 @@ func (f *follower) recordUnreadFiles(r reference) {
 // eachPath searches the Flux or Argo CD spec o recursively for fields that may hold a path, such as "path", "chart" and
 // "valueFiles". It calls visit twice for each value: once with the value itself, and once with the value joined to the
 // nearest enclosing "path" field. If there is no such field, baseDir is used. It may also call visit with "".
-func eachPath(o plan.Fields, baseDir string, visit func(name string)) {
+func eachPath(o untyped.Fields, baseDir string, visit func(name string)) {
 	baseDir = cmp.Or(o.Text("path"), baseDir)
 	for _, key := range lists.SortedKeys(o) {
 		switch key {

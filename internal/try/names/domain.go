@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/try/model"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/needs"
 	"towtank/internal/try/policy"
 	"towtank/lib/lists"
 )
@@ -231,7 +231,7 @@ func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenNa
 
 // hostNeed is an outside host that a workload is configured to connect to.
 type hostNeed struct {
-	plan.Need
+	needs.Need
 	From *model.Workload
 }
 

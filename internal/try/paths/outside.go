@@ -14,7 +14,7 @@ import (
 	"towtank/internal/try/facts"
 	"towtank/internal/try/judge"
 	"towtank/internal/try/model"
-	"towtank/internal/try/plan"
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/lib/lists"
 	"towtank/scenarios/lang"
@@ -161,7 +161,7 @@ func (c *Dialler) HasExplicitNodePort(sp *facts.ServicePort) bool {
 
 // givenPort returns the fields of Service port sp as they are written in the input manifests, without defaults. It
 // returns nil if the manifests do not contain the port.
-func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
+func (c *Dialler) givenPort(sp *facts.ServicePort) untyped.Fields {
 	if c.Plan == nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -106,14 +107,6 @@ func parseAddrs(texts ...string) (out []netip.Addr) {
 	return out
 }
 
-// fieldOfEach returns the string value of field in each element of list.
-func fieldOfEach(list []Fields, field string) (out []string) {
-	for _, f := range list {
-		out = append(out, f.Text(field))
-	}
-	return out
-}
-
 // assignAddresses chooses the node IPs, the Pod CIDRs, the Service CIDRs, and the IPs of the simulated host outside the
 // cluster. Where possible, it keeps the addresses that the input specifies. It allocates the missing addresses so that
 // they do not conflict.
@@ -203,7 +196,7 @@ func (p *Plan) readNodeAddresses() (used addrRanges) {
 		}
 		for _, pod := range n.pods {
 			texts = append(texts, pod.Text("status", "hostIP"))
-			texts = append(texts, fieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
+			texts = append(texts, untyped.FieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
 		}
 		for _, a := range parseAddrs(texts...) {
 			isFree := a.IsGlobalUnicast() && !used.overlapEnd(policy.Host(a)).IsValid()
@@ -233,11 +226,11 @@ func (p *Plan) readNodeAddresses() (used addrRanges) {
 }
 
 // podAddresses returns the global unicast IPs in the status of pod, or nil for a hostNetwork Pod.
-func podAddresses(pod *object) []netip.Addr {
+func podAddresses(pod *untyped.Object) []netip.Addr {
 	if pod.Map("spec")["hostNetwork"] == true {
 		return nil
 	}
-	texts := append([]string{pod.Text("status", "podIP")}, fieldOfEach(pod.Maps("status", "podIPs"), "ip")...)
+	texts := append([]string{pod.Text("status", "podIP")}, untyped.FieldOfEach(pod.Maps("status", "podIPs"), "ip")...)
 	list := parseAddrs(texts...)
 	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 }
@@ -256,12 +249,12 @@ func (p *Plan) keepPodAddresses(n *node) {
 			}
 		}
 		if len(texts) > 0 {
-			pod.ensureMap("metadata", "annotations")[kubelet.AddressesAnnotation] = strings.Join(texts, ",")
+			pod.EnsureMap("metadata", "annotations")[kubelet.AddressesAnnotation] = strings.Join(texts, ",")
 		}
 	}
 }
 
-func rangesOf(pool *object) (out addrRanges) {
+func rangesOf(pool *untyped.Object) (out addrRanges) {
 	for _, r := range pool.Maps("spec", "ipRanges") {
 		if network, err := netip.ParsePrefix(r.Text("cidr")); err == nil {
 			out = append(out, rangeOfPrefix(network))
@@ -274,7 +267,7 @@ func rangesOf(pool *object) (out addrRanges) {
 
 func (p *Plan) poolRanges(kind kube.Kind) (out addrRanges) {
 	for _, o := range p.kept {
-		if o.is(kind) {
+		if o.Is(kind) {
 			out = append(out, rangesOf(o)...)
 		}
 	}
@@ -286,12 +279,12 @@ func (p *Plan) poolRanges(kind kube.Kind) (out addrRanges) {
 func (p *Plan) referencedAddresses() (out addrRanges) {
 	for _, o := range p.kept {
 		texts := slices.Concat(o.Texts("spec", "externalIPs"), o.Texts("spec", "egressIPs"),
-			fieldOfEach(o.Maps("status", "loadBalancer", "ingress"), "ip"))
-		if o.is(kube.KindEgress) {
+			untyped.FieldOfEach(o.Maps("status", "loadBalancer", "ingress"), "ip"))
+		if o.Is(kube.KindEgress) {
 			texts = append(texts, o.Text("spec", "egressIP"))
 		}
 		for _, s := range o.Maps("subsets") {
-			texts = append(texts, fieldOfEach(s.Maps("addresses"), "ip")...)
+			texts = append(texts, untyped.FieldOfEach(s.Maps("addresses"), "ip")...)
 		}
 		for _, e := range o.Maps("endpoints") {
 			texts = append(texts, e.Texts("addresses")...)
@@ -336,7 +329,7 @@ func (p *Plan) chooseServiceCIDRs(families []int, usedRanges, referenced addrRan
 		}
 		for _, o := range p.kept {
 			if len(clusterIPs(o)) > 0 {
-				o.Map("spec").remove("clusterIP", "clusterIPs")
+				o.Map("spec").Remove("clusterIP", "clusterIPs")
 				p.omittedCounts[clusterIP]++
 			}
 		}
@@ -358,8 +351,8 @@ func (p *Plan) chooseServiceCIDRs(families []int, usedRanges, referenced addrRan
 	return out
 }
 
-func clusterIPs(o *object) []netip.Addr {
-	if !o.is(kube.KindService) {
+func clusterIPs(o *untyped.Object) []netip.Addr {
+	if !o.Is(kube.KindService) {
 		return nil
 	}
 	return parseAddrs(append(o.Texts("spec", "clusterIPs"), o.Text("spec", "clusterIP"))...)
@@ -378,7 +371,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 		}
 	}
 	for _, o := range p.kept {
-		if !o.is(kube.KindExternalIPPool) {
+		if !o.Is(kube.KindExternalIPPool) {
 			continue
 		}
 		info := o.Map("spec", "subnetInfo")
@@ -393,7 +386,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 				return a.Is6() == r.first.Is6() && !(sim.Subnet(a).Contains(r.first) && sim.Subnet(a).Contains(r.last))
 			}) {
 				onLink = append(onLink, r.coveringPrefix().String())
-				p.assume("the addresses of %s are on the nodes' link, though not in their subnet", o.id())
+				p.assume("the addresses of %s are on the nodes' link, though not in their subnet", o.ID())
 			}
 		}
 	}
@@ -407,7 +400,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 
 // addGateway adds the router with the given address and VLAN for the pool, unless another pool has added it, a node has
 // that address, or the cluster lacks its IP family. It ignores invalid values, which the API server reports.
-func (p *Plan) addGateway(pool *object, address netip.Prefix, vlan int) {
+func (p *Plan) addGateway(pool *untyped.Object, address netip.Prefix, vlan int) {
 	gateway := address.Addr()
 	family := policy.Family(gateway)
 	isValid := address.Bits() > 0 && !address.IsSingleIP() && gateway.IsGlobalUnicast() && vlan >= 0 && vlan <= 4094
@@ -422,14 +415,14 @@ func (p *Plan) addGateway(pool *object, address netip.Prefix, vlan int) {
 		name += "-net"
 	}
 	p.networks = append(p.networks, lang.Network{Name: name, CIDR: address.Masked(), VLAN: vlan, Gateway: gateway})
-	p.assume("%s, the gateway of %s, answers the pool's nodes and reaches every outside host", gateway, pool.id())
+	p.assume("%s, the gateway of %s, answers the pool's nodes and reaches every outside host", gateway, pool.ID())
 }
 
 // poolGateways returns the addresses of the gateways in the subnetInfo of ExternalIPPools.
 func (p *Plan) poolGateways() (out addrRanges) {
 	for _, o := range p.kept {
 		for _, a := range parseAddrs(o.Text("spec", "subnetInfo", "gateway")) {
-			if o.is(kube.KindExternalIPPool) {
+			if o.Is(kube.KindExternalIPPool) {
 				out = append(out, addrRange{a, a})
 			}
 		}
@@ -449,9 +442,9 @@ func (p *Plan) widenNodePortRange() {
 			}
 			first = min(first, n)
 			last = max(last, n)
-			if !o.live && (n < usualFirst || n > usualLast) {
+			if !o.Live && (n < usualFirst || n > usualLast) {
 				p.warn(finding.UnusualNodePort, o, "spec.ports", "%s has the node port %d, and most API servers "+
-					"accept only %d-%d", o.id(), n, usualFirst, usualLast)
+					"accept only %d-%d", o.ID(), n, usualFirst, usualLast)
 			}
 		}
 	}
@@ -460,9 +453,9 @@ func (p *Plan) widenNodePortRange() {
 	}
 }
 
-func nodePortsOf(o *object) (out []int) {
+func nodePortsOf(o *untyped.Object) (out []int) {
 	for _, port := range append(o.Maps("spec", "ports"), o.Map("spec")) {
-		if n := cmp.Or(port.Number("nodePort"), port.Number("healthCheckNodePort")); n != 0 && o.is(kube.KindService) {
+		if n := cmp.Or(port.Number("nodePort"), port.Number("healthCheckNodePort")); n != 0 && o.Is(kube.KindService) {
 			out = append(out, n)
 		}
 	}

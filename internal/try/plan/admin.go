@@ -1,68 +1,29 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/sim/kube"
 )
 
 // These are the kinds of admin policy that preceded ClusterNetworkPolicy.
-const (
-	kindAdmin    = "AdminNetworkPolicy"
-	kindBaseline = "BaselineAdminNetworkPolicy"
-)
-
-// maxActionRuns limits how often the action may change in the rules of one AdminNetworkPolicy or
-// BaselineAdminNetworkPolicy. A run is a sequence of consecutive rules with the same action. The ingress rules and the
-// egress rules may each have this many runs.
-//
-// An agent cannot keep more runs in order: package agent/policies/rule has 63 sub-priorities for each policy priority,
-// and each run takes up to two.
-const maxActionRuns = 31
-
-func (o *object) isAdminPolicy() bool {
-	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
-}
-
-// isTranslatable reports whether o is a v1alpha1 AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be converted
-// into a ClusterNetworkPolicy. It is false if a peer uses a field from early releases of v1alpha1, such as sameLabels.
-// It is also false if the ingress rules or the egress rules change their action too often; see maxActionRuns.
-func (o *object) isTranslatable() bool {
-	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
-		return false
-	}
-	for _, direction := range []string{"ingress", "egress"} {
-		if len(slices.Compact(fieldOfEach(o.Maps("spec", direction), "action"))) > maxActionRuns {
-			return false
-		}
-	}
-	for _, rule := range slices.Concat(o.Maps("spec", "ingress"), o.Maps("spec", "egress")) {
-		for _, peer := range slices.Concat(rule.Maps("from"), rule.Maps("to")) {
-			old := peer.Map("namespaces")
-			if cmp.Or(old["namespaceSelector"] != nil, old["sameLabels"] != nil, old["notSameLabels"] != nil,
-				peer.Map("pods", "namespaces") != nil) {
-				return false
-			}
-		}
-	}
-	return true
-}
+const ()
 
 // translateAdminPolicy converts an AdminNetworkPolicy or BaselineAdminNetworkPolicy into a ClusterNetworkPolicy, and
 // adds the result to the simulated cluster's objects. Rules and peers keep their indexes, so their field paths also
 // apply to the original policy. Fields that both APIs share are copied as they are, and the simulated API server
 // validates them.
-func (p *Plan) translateAdminPolicy(o *object) {
-	spec := maps.Clone(o.ensureMap("spec"))
+func (p *Plan) translateAdminPolicy(o *untyped.Object) {
+	spec := maps.Clone(o.EnsureMap("spec"))
 	if spec["tier"] != nil {
 		p.refuse(o, "spec.tier", "unknown field")
 	}
 	spec["tier"] = "Admin"
-	if o.kind == kindBaseline {
+	if o.Kind == untyped.KindBaseline {
 		if spec["priority"] != nil {
 			p.refuse(o, "spec.priority", "unknown field")
 		}
@@ -76,24 +37,24 @@ func (p *Plan) translateAdminPolicy(o *object) {
 			}
 		}
 	}
-	translated := &object{manifest: o.manifest, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
-	for n := 2; p.byID[translated.id()] != nil || p.InputIDs[translated.id()] != ""; n++ {
+	translated := &untyped.Object{Manifest: o.Manifest, Kind: string(kube.KindClusterNetworkPolicy), Name: o.Name, Live: o.Live}
+	for n := 2; p.byID[translated.ID()] != nil || p.InputIDs[translated.ID()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
-		translated.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
+		translated.Name = fmt.Sprint(strings.TrimRight(o.Name[:min(len(o.Name), room)], "."), "-", n)
 	}
-	translated.Fields = Fields{
-		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": translated.kind, "spec": map[string]any(spec),
-		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.kind}},
+	translated.Fields = untyped.Fields{
+		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": translated.Kind, "spec": map[string]any(spec),
+		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.Kind}},
 	}
 	p.kept = append(p.kept, translated)
-	p.InputIDs[translated.id()] = o.id()
+	p.InputIDs[translated.ID()] = o.ID()
 	tier := spec.Text("tier")
-	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.kind, tier)
+	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.Kind, tier)
 }
 
-func (p *Plan) translateRule(o *object, field string, rule Fields) {
+func (p *Plan) translateRule(o *untyped.Object, field string, rule untyped.Fields) {
 	actions := []string{"Allow", "Deny", "Pass"}
-	if o.kind == kindBaseline {
+	if o.Kind == untyped.KindBaseline {
 		actions = actions[:2]
 	}
 	switch action := rule.Text("action"); {
@@ -112,10 +73,10 @@ func (p *Plan) translateRule(o *object, field string, rule Fields) {
 		}
 		rule["protocols"] = protocols
 	}
-	rule.remove("ports")
+	rule.Remove("ports")
 }
 
-func (p *Plan) translatePort(o *object, field string, port Fields) map[string]any {
+func (p *Plan) translatePort(o *untyped.Object, field string, port untyped.Fields) map[string]any {
 	if len(port) == 1 && port.Text("namedPort") != "" {
 		return map[string]any{"destinationNamedPort": port.Text("namedPort")}
 	}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-)
 
-const gatewayAPI = "gateway.networking.k8s.io"
+	"towtank/internal/try/plan/untyped"
+)
 
 // Backend is a Service port to which an Ingress, a Gateway API route or the API server sends requests.
 type Backend struct {
@@ -55,21 +55,21 @@ type Route struct {
 
 // ofKind returns the input objects with the given kind and API group. It works for any kind, including custom
 // resources.
-func (p *Plan) ofKind(kind, group string) []*object {
+func (p *Plan) ofKind(kind, group string) []*untyped.Object {
 	if p.byKind == nil {
-		p.byKind = map[string][]*object{}
+		p.byKind = map[string][]*untyped.Object{}
 		for _, o := range p.all {
-			p.byKind[o.kind+" "+o.group()] = append(p.byKind[o.kind+" "+o.group()], o)
+			p.byKind[o.Kind+" "+o.Group()] = append(p.byKind[o.Kind+" "+o.Group()], o)
 		}
 	}
 	return p.byKind[kind+" "+group]
 }
 
-func (p *Plan) routeOf(o *object) (r Route) {
-	add := func(name string, classes []*object, field string) {
-		i := slices.IndexFunc(classes, func(class *object) bool {
+func (p *Plan) routeOf(o *untyped.Object) (r Route) {
+	add := func(name string, classes []*untyped.Object, field string) {
+		i := slices.IndexFunc(classes, func(class *untyped.Object) bool {
 			isDefault := class.Text("metadata", "annotations", "ingressclass.kubernetes.io/is-default-class") == "true"
-			return class.name == name || (name == "" && isDefault)
+			return class.Name == name || (name == "" && isDefault)
 		})
 		if i >= 0 {
 			name = classes[i].Text("spec", field)
@@ -77,7 +77,7 @@ func (p *Plan) routeOf(o *object) (r Route) {
 		r.HasController = i >= 0 && (r.HasController || r.Classes == nil)
 		r.Classes = append(r.Classes, name)
 	}
-	if o.is("Ingress") {
+	if o.Is("Ingress") {
 		legacyClass := o.Text("metadata", "annotations", "kubernetes.io/ingress.class")
 		name := cmp.Or(o.Text("spec", "ingressClassName"), legacyClass)
 		add(name, p.ofKind("IngressClass", "networking.k8s.io"), "controller")
@@ -85,7 +85,7 @@ func (p *Plan) routeOf(o *object) (r Route) {
 	for _, parent := range o.Maps("spec", "parentRefs") {
 		r.Gateways = append(r.Gateways, parent.Text("name"))
 		if gateway := p.gatewayOf(o, parent); gateway != nil {
-			add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", gatewayAPI), "controllerName")
+			add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", untyped.GatewayAPI), "controllerName")
 		}
 	}
 	return r
@@ -93,22 +93,22 @@ func (p *Plan) routeOf(o *object) (r Route) {
 
 // grantFor checks whether the Gateway API route may use the Service with the given namespace and name. A Service
 // outside the route's own namespace needs a ReferenceGrant.
-func (p *Plan) grantFor(route *object, namespace, service string) Grant {
-	isRoute := func(from Fields) bool {
-		return from.Text("group") == gatewayAPI && from.Text("kind") == route.kind &&
-			from.Text("namespace") == route.namespace
+func (p *Plan) grantFor(route *untyped.Object, namespace, service string) Grant {
+	isRoute := func(from untyped.Fields) bool {
+		return from.Text("group") == untyped.GatewayAPI && from.Text("kind") == route.Kind &&
+			from.Text("namespace") == route.Namespace
 	}
-	isService := func(to Fields) bool {
+	isService := func(to untyped.Fields) bool {
 		return to.Text("group") == "" && to.Text("kind") == "Service" && cmp.Or(to.Text("name"), service) == service
 	}
-	allows := func(o *object) bool {
-		return o.namespace == namespace && slices.ContainsFunc(o.Maps("spec", "from"), isRoute) &&
+	allows := func(o *untyped.Object) bool {
+		return o.Namespace == namespace && slices.ContainsFunc(o.Maps("spec", "from"), isRoute) &&
 			slices.ContainsFunc(o.Maps("spec", "to"), isService)
 	}
-	switch grants := p.ofKind("ReferenceGrant", gatewayAPI); {
-	case namespace == route.namespace, slices.ContainsFunc(grants, allows):
+	switch grants := p.ofKind("ReferenceGrant", untyped.GatewayAPI); {
+	case namespace == route.Namespace, slices.ContainsFunc(grants, allows):
 		return Granted
-	case route.live && len(grants) == 0:
+	case route.Live && len(grants) == 0:
 		return MayBeGranted
 	}
 	return NotGranted
@@ -120,28 +120,28 @@ func (p *Plan) findRoutes() {
 	for _, o := range p.all {
 		first := len(p.Backends)
 		switch {
-		case o.is("Ingress"):
-			p.Routes[o.id()] = p.routeOf(o)
+		case o.Is("Ingress"):
+			p.Routes[o.ID()] = p.routeOf(o)
 			p.findIngressBackends(o)
-		case o.group() == gatewayAPI && strings.HasSuffix(o.kind, "Route"):
+		case o.Group() == untyped.GatewayAPI && strings.HasSuffix(o.Kind, "Route"):
 			route := p.routeOf(o)
 			p.findRouteBackends(o, p.attachRoute(o, &route))
-			p.Routes[o.id()] = route
-		case o.group() == gatewayAPI:
-			p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}
+			p.Routes[o.ID()] = route
+		case o.Group() == untyped.GatewayAPI:
+			p.Objects[o.ID()] = untyped.Fields{"spec": o.Fields["spec"]}
 		}
 		if len(p.Backends) > first {
-			p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}
+			p.Objects[o.ID()] = untyped.Fields{"spec": o.Fields["spec"]}
 		} else {
-			delete(p.Routes, o.id())
+			delete(p.Routes, o.ID())
 		}
 	}
 }
 
-func (p *Plan) findIngressBackends(o *object) {
-	add := func(field string, backend Fields, m Match) {
-		if s := serviceOfIngress(backend); s != nil {
-			p.Backends = append(p.Backends, Backend{ObjectID: o.id(), Field: field + ".service", Namespace: o.namespace,
+func (p *Plan) findIngressBackends(o *untyped.Object) {
+	add := func(field string, backend untyped.Fields, m Match) {
+		if s := untyped.ServiceOfIngress(backend); s != nil {
+			p.Backends = append(p.Backends, Backend{ObjectID: o.ID(), Field: field + ".service", Namespace: o.Namespace,
 				Service: s.Text("name"), Port: s.Number("port", "number"), PortName: s.Text("port", "name"),
 				Matches: []Match{m}})
 		}
@@ -155,17 +155,7 @@ func (p *Plan) findIngressBackends(o *object) {
 	}
 }
 
-// serviceOfIngress returns the "service" field of an Ingress backend, or nil if the backend is not a Service.
-func serviceOfIngress(backend Fields) Fields {
-	service := backend.Map("service")
-	// With this port name, Amazon's ingress controller treats the Service name as the name of an action.
-	if service.Text("port", "name") == "use-annotation" {
-		return nil
-	}
-	return service
-}
-
-func (p *Plan) findRouteBackends(o *object, hosts []string) {
+func (p *Plan) findRouteBackends(o *untyped.Object, hosts []string) {
 	for i, rule := range o.Maps("spec", "rules") {
 		const most = 64 // the API's limit for matches; its limit for hosts is lower
 		if n := max(len(o.List("spec", "hostnames")), len(rule.List("matches"))); n > most {
@@ -174,18 +164,14 @@ func (p *Plan) findRouteBackends(o *object, hosts []string) {
 		}
 		matches := matchesOf(rule, hosts)
 		for j, ref := range rule.Maps("backendRefs") {
-			if !isService(ref) || ref["weight"] == float64(0) {
+			if !untyped.IsService(ref) || ref["weight"] == float64(0) {
 				continue
 			}
-			b := Backend{ObjectID: o.id(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), Matches: matches,
-				Namespace: cmp.Or(ref.Text("namespace"), o.namespace), Service: ref.Text("name"),
+			b := Backend{ObjectID: o.ID(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), Matches: matches,
+				Namespace: cmp.Or(ref.Text("namespace"), o.Namespace), Service: ref.Text("name"),
 				Port: ref.Number("port")}
 			b.Grant = p.grantFor(o, b.Namespace, b.Service)
 			p.Backends = append(p.Backends, b)
 		}
 	}
-}
-
-func isService(backendRef Fields) bool {
-	return backendRef.Text("group") == "" && cmp.Or(backendRef.Text("kind"), "Service") == "Service"
 }

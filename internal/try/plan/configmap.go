@@ -11,6 +11,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/config/settings"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
@@ -21,7 +22,7 @@ import (
 // A setting that would keep an agent from starting is recorded as an error. It is only a warning if the user asked to
 // assume that policies are enforced (Mode.Enforce), or if the input is the earlier version in a comparison
 // (Mode.Earlier).
-func (p *Plan) checkSettings(o *object) {
+func (p *Plan) checkSettings(o *untyped.Object) {
 	s, err := parseSettings(o)
 	if err == nil {
 		err = p.checkNodes(s)
@@ -30,9 +31,9 @@ func (p *Plan) checkSettings(o *object) {
 	case err == nil:
 	case p.Real.Enforce, p.Real.Earlier:
 		p.warn(finding.InvalidSettings, o, "data", "%s: agents would not start with %s, and its wrong settings are "+
-			"ignored: %v", o.id(), settingsFile, err)
+			"ignored: %v", o.ID(), untyped.SettingsFile, err)
 	default:
-		p.refuse(o, "data", "%s: %v", settingsFile, err)
+		p.refuse(o, "data", "%s: %v", untyped.SettingsFile, err)
 	}
 	p.useSettings(s)
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
@@ -48,17 +49,17 @@ func (p *Plan) checkSettings(o *object) {
 // API server would choose IPv4.
 func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
-		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
+		if o.Is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
 			o.Text("spec", "type") != string(corev1.ServiceTypeExternalName) {
-			o.ensureMap("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
+			o.EnsureMap("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
 		}
 	}
 }
 
 // parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, the result is not
 // nil, and has the settings that could still be read.
-func parseSettings(o *object) (*settings.File, error) {
-	text, found := o.Map("data")[settingsFile].(string)
+func parseSettings(o *untyped.Object) (*settings.File, error) {
+	text, found := o.Map("data")[untyped.SettingsFile].(string)
 	if !found {
 		return &settings.File{Settings: settings.Defaults()}, errors.New("is required")
 	}
@@ -85,10 +86,10 @@ func (p *Plan) checkNodes(s *settings.File) error {
 		return err
 	}
 	for _, o := range p.kept {
-		if !o.is(kube.KindNode) || !runsAgent(o) {
+		if !o.Is(kube.KindNode) || !runsAgent(o) {
 			continue
 		}
-		c.NodeName = o.name
+		c.NodeName = o.Name
 		c.PodCIDRs = nil
 		c.TransportV4 = netip.Prefix{}
 		c.TransportV6 = netip.Prefix{}
@@ -118,7 +119,7 @@ func (p *Plan) checkNodes(s *settings.File) error {
 
 // runsAgent reports whether Towtank's agent can run on a Node. It is false if the Node's labels show a virtual kubelet,
 // or an operating system other than Linux.
-func runsAgent(node *object) bool {
+func runsAgent(node *untyped.Object) bool {
 	labels := node.Map("metadata", "labels")
 	return cmp.Or(labels.Text(corev1.LabelOSStable), "linux") == "linux" && labels.Text("type") != "virtual-kubelet"
 }

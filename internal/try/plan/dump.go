@@ -12,12 +12,12 @@ const DumpCommand = "kubectl get nodes,ns,pods,svc,endpointslices,ingress,netpol
 func (p *Plan) assumeNoPolicies() {
 	dumps := map[string]bool{} // the files that contain live Pods
 	for _, o := range p.all {
-		if o.live && o.is(kube.KindPod) {
-			dumps[o.manifest.File] = true
+		if o.Live && o.Is(kube.KindPod) {
+			dumps[o.Manifest.File] = true
 		}
 	}
 	for _, o := range p.all {
-		if o.is(kube.KindNetworkPolicy) && (o.live || dumps[o.manifest.File]) {
+		if o.Is(kube.KindNetworkPolicy) && (o.Live || dumps[o.Manifest.File]) {
 			return
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -23,21 +25,23 @@ import (
 // test a change of the fields from which it takes those assumptions, and reports such a change as not checked.
 
 // usedPools returns the ExternalIPPools that an Egress or a Service of the input names.
-func (p *Plan) usedPools() []*object { return p.poolsOf(func(*object) bool { return true }) }
+func (p *Plan) usedPools() []*untyped.Object {
+	return p.poolsOf(func(*untyped.Object) bool { return true })
+}
 
 // poolsOf returns the ExternalIPPools that a Service names, or an Egress for which counts returns true.
-func (p *Plan) poolsOf(counts func(egress *object) bool) (out []*object) {
+func (p *Plan) poolsOf(counts func(egress *untyped.Object) bool) (out []*untyped.Object) {
 	used := map[string]bool{}
 	for _, o := range p.kept {
 		used[o.Text("metadata", "annotations", serviceip.PoolAnnotation)] = true
-		if o.is(kube.KindEgress) && counts(o) {
-			for _, a := range decodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
+		if o.Is(kube.KindEgress) && counts(o) {
+			for _, a := range untyped.DecodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
 				used[a.Pool] = true
 			}
 		}
 	}
 	for _, o := range p.kept {
-		if o.is(kube.KindExternalIPPool) && used[o.name] {
+		if o.Is(kube.KindExternalIPPool) && used[o.Name] {
 			out = append(out, o)
 		}
 	}
@@ -58,7 +62,7 @@ func (p *Plan) generatePoolNodes(addNode func(name string) *node) {
 		n := addNode(name)
 		maps.Copy(n.labels, required)
 		p.assume("the input has no Nodes: %s is assumed to match %s, the nodeSelector of %s",
-			n.name, labels.NewSelector().Add(selector...), pool.id())
+			n.name, labels.NewSelector().Add(selector...), pool.ID())
 	}
 }
 
@@ -70,10 +74,10 @@ func (p *Plan) placeStaticAddresses() {
 		placed[n.addresses[v6]] = true
 	}
 	for _, o := range p.kept {
-		if !o.is(kube.KindEgress) {
+		if !o.Is(kube.KindEgress) {
 			continue
 		}
-		for _, a := range decodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
+		for _, a := range untyped.DecodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
 			ips := parseAddrs(a.IP)
 			if a.Pool != "" || len(ips) == 0 || placed[ips[0]] || !ips[0].IsGlobalUnicast() {
 				continue
@@ -86,22 +90,22 @@ func (p *Plan) placeStaticAddresses() {
 			placed[ip] = true
 			step := lang.HostAddress{Node: lang.NodeRef{Name: holder.name}, Op: "add", IP: ip}
 			p.staticAddresses = append(p.staticAddresses, step)
-			p.assume("an administrator has added %s, the static address of %s, to %s", ip, o.id(), holder.name)
+			p.assume("an administrator has added %s, the static address of %s, to %s", ip, o.ID(), holder.name)
 		}
 	}
 }
 
 // staticHolder returns the node that has a static IP of the given Egress, or nil. If the input has Nodes, or the Egress
 // comes from a cluster, the status of the Egress must confirm the address. Otherwise the first node gets it.
-func (p *Plan) staticHolder(egress *object, ip netip.Addr) *node {
-	status := decodeAs[v1beta1.EgressStatus](egress.Map("status"))
+func (p *Plan) staticHolder(egress *untyped.Object, ip netip.Addr) *node {
+	status := untyped.DecodeAs[v1beta1.EgressStatus](egress.Map("status"))
 	isHeld := status.EgressNode != "" && slices.Contains(parseAddrs(status.IPs()...), ip)
 	for _, n := range p.nodes {
 		if isHeld && n.name == status.EgressNode {
 			return n
 		}
 	}
-	if p.hasNodeObjects() || (egress.live && !isHeld) {
+	if p.hasNodeObjects() || (egress.Live && !isHeld) {
 		return nil
 	}
 	return p.nodes[0]
@@ -115,10 +119,10 @@ func (p *Plan) keepEgressStatuses() {
 	}
 	p.RealEgresses = map[string]*v1beta1.Egress{}
 	for _, o := range p.kept {
-		if o.is(kube.KindEgress) && o.live && (o.Map("status") != nil || p.Real.IsSet()) {
-			p.RealEgresses[o.name] = &v1beta1.Egress{
-				Spec:   *decodeAs[v1beta1.EgressSpec](o.Map("spec")),
-				Status: *decodeAs[v1beta1.EgressStatus](o.Map("status")),
+		if o.Is(kube.KindEgress) && o.Live && (o.Map("status") != nil || p.Real.IsSet()) {
+			p.RealEgresses[o.Name] = &v1beta1.Egress{
+				Spec:   *untyped.DecodeAs[v1beta1.EgressSpec](o.Map("spec")),
+				Status: *untyped.DecodeAs[v1beta1.EgressStatus](o.Map("status")),
 			}
 		}
 	}
@@ -126,19 +130,19 @@ func (p *Plan) keepEgressStatuses() {
 
 // findUncheckedInEgresses adds to p.Unchecked the fields of pools and Egresses whose effect no tested connection shows.
 func (p *Plan) findUncheckedInEgresses() {
-	add := func(o *object, field, why string, isHarmless func(before, after Fields) bool) {
+	add := func(o *untyped.Object, field, why string, isHarmless func(before, after untyped.Fields) bool) {
 		spec := maps.Clone(o.Map("spec"))
-		spec.keepOnly(field)
-		p.Unchecked = append(p.Unchecked, Unchecked{
-			Key: o.id() + " " + field, Check: finding.ChangeNotChecked, Object: o.id(), File: o.manifest.File,
-			Why: o.id() + " " + why, Content: Fields{"spec": map[string]any(spec)},
-			onlyEdits: true, live: o.live, isHarmless: isHarmless,
+		spec.KeepOnly(field)
+		p.Unchecked = append(p.Unchecked, unchecked.Part{
+			Key: o.ID() + " " + field, Check: finding.ChangeNotChecked, Object: o.ID(), File: o.Manifest.File,
+			Why: o.ID() + " " + why, Content: untyped.Fields{"spec": map[string]any(spec)},
+			OnlyEdits: true, Live: o.Live, IsHarmless: isHarmless,
 		})
 	}
 	for _, o := range p.kept {
-		if o.is(kube.KindExternalIPPool, kube.KindIPPool) {
+		if o.Is(kube.KindExternalIPPool, kube.KindIPPool) {
 			add(o, "subnetInfo", "depends on routers and VLANs that the input does not show", keepsSubnet)
-		} else if o.is(kube.KindEgress) {
+		} else if o.Is(kube.KindEgress) {
 			add(o, "bandwidth", "has a rate limit, which is not evaluated", keepsBandwidth)
 		}
 	}
@@ -153,31 +157,31 @@ func (p *Plan) findUncheckedInEgresses() {
 // plan, although no tested connection uses the object. Its Pods, its pool or its Egresses may be in another repository.
 // tested has the names of the Egresses through which a simulated Pod leaves the cluster.
 func (p *Plan) UntestedEgressEdits(earlier *Plan, tested map[string]bool) (out []finding.Finding) {
-	compare := func(o *object, isHarmless func(before, after Fields) bool, fields ...string) {
-		old := earlier.byID[o.id()]
+	compare := func(o *untyped.Object, isHarmless func(before, after untyped.Fields) bool, fields ...string) {
+		old := earlier.byID[o.ID()]
 		if old == nil {
 			return
 		}
-		partOf := func(version *object) []Unchecked {
+		partOf := func(version *untyped.Object) []unchecked.Part {
 			spec := maps.Clone(version.Map("spec"))
-			spec.keepOnly(fields...)
-			return []Unchecked{{
-				Key: o.id() + " " + fields[0], Check: finding.ChangeNotChecked, Object: o.id(), File: o.manifest.File,
-				Why: "No tested connection uses " + o.id(), Content: Fields{"spec": map[string]any(spec)},
-				live: version.live, isHarmless: isHarmless,
+			spec.KeepOnly(fields...)
+			return []unchecked.Part{{
+				Key: o.ID() + " " + fields[0], Check: finding.ChangeNotChecked, Object: o.ID(), File: o.Manifest.File,
+				Why: "No tested connection uses " + o.ID(), Content: untyped.Fields{"spec": map[string]any(spec)},
+				Live: version.Live, IsHarmless: isHarmless,
 			}}
 		}
-		if f, differs := compareUnchecked(partOf(old), partOf(o)); differs {
+		if f, differs := unchecked.Compare(partOf(old), partOf(o)); differs {
 			out = append(out, f)
 		}
 	}
-	testedPools := p.poolsOf(func(egress *object) bool { return tested[egress.name] })
+	testedPools := p.poolsOf(func(egress *untyped.Object) bool { return tested[egress.Name] })
 	usedPools := p.usedPools()
 	for _, o := range p.kept {
 		switch {
-		case o.is(kube.KindEgress) && !tested[o.name]:
+		case o.Is(kube.KindEgress) && !tested[o.Name]:
 			compare(o, nil, "egressIP", "egressIPs", "externalIPPool", "externalIPPools", "appliedTo", "to")
-		case o.is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o):
+		case o.Is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o):
 			compare(o, keepsRanges, "ipRanges")
 			if p.hasNodeObjects() || !slices.Contains(usedPools, o) { // otherwise see findUncheckedInEgresses
 				compare(o, keepsNodes, "nodeSelector")
@@ -190,37 +194,37 @@ func (p *Plan) UntestedEgressEdits(earlier *Plan, tested map[string]bool) (out [
 // UntestedEgressRemovals is like UntestedEgressEdits, for the Egresses and pools that only the earlier plan has. That
 // includes renamed objects. tested has the names of the Egresses that a simulated Pod of the earlier plan has used.
 func (p *Plan) UntestedEgressRemovals(earlier *Plan, tested map[string]bool) (out []finding.Finding) {
-	testedPools := earlier.poolsOf(func(egress *object) bool { return tested[egress.name] })
+	testedPools := earlier.poolsOf(func(egress *untyped.Object) bool { return tested[egress.Name] })
 	for _, o := range earlier.kept {
-		isUntestedEgress := o.is(kube.KindEgress) && !tested[o.name]
-		isUntestedPool := o.is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o)
-		if p.byID[o.id()] != nil || !(isUntestedEgress || isUntestedPool) {
+		isUntestedEgress := o.Is(kube.KindEgress) && !tested[o.Name]
+		isUntestedPool := o.Is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o)
+		if p.byID[o.ID()] != nil || !(isUntestedEgress || isUntestedPool) {
 			continue
 		}
-		was := Unchecked{
-			Key: o.id(), Check: finding.ChangeNotChecked, Object: o.id(), Why: "No tested connection uses " + o.id(),
+		was := unchecked.Part{
+			Key: o.ID(), Check: finding.ChangeNotChecked, Object: o.ID(), Why: "No tested connection uses " + o.ID(),
 		}
-		removal, _ := compareUnchecked([]Unchecked{was}, nil)
+		removal, _ := unchecked.Compare([]unchecked.Part{was}, nil)
 		out = append(out, removal)
 	}
 	return out
 }
 
 // keepsRanges reports whether the later version of a pool contains each range of the earlier version.
-func keepsRanges(before, after Fields) bool {
-	now := rangesOf(&object{Fields: after})
-	return !slices.ContainsFunc(rangesOf(&object{Fields: before}), func(r addrRange) bool { return !now.covers(r) })
+func keepsRanges(before, after untyped.Fields) bool {
+	now := rangesOf(&untyped.Object{Fields: after})
+	return !slices.ContainsFunc(rangesOf(&untyped.Object{Fields: before}), func(r addrRange) bool { return !now.covers(r) })
 }
 
 // keepsSubnet reports whether two versions of a pool describe the same subnet. An omitted VLAN equals VLAN 0.
-func keepsSubnet(before, after Fields) bool {
-	was := decodeAs[v1beta1.SubnetInfo](before.Map("spec", "subnetInfo"))
-	is := decodeAs[v1beta1.SubnetInfo](after.Map("spec", "subnetInfo"))
+func keepsSubnet(before, after untyped.Fields) bool {
+	was := untyped.DecodeAs[v1beta1.SubnetInfo](before.Map("spec", "subnetInfo"))
+	is := untyped.DecodeAs[v1beta1.SubnetInfo](after.Map("spec", "subnetInfo"))
 	return *was == *is
 }
 
 // keepsBandwidth reports whether the later version of an Egress allows at least the earlier rate and burst.
-func keepsBandwidth(before, after Fields) bool {
+func keepsBandwidth(before, after untyped.Fields) bool {
 	if after.Map("spec", "bandwidth") == nil {
 		return true
 	}
@@ -236,7 +240,7 @@ func keepsBandwidth(before, after Fields) bool {
 
 // keepsNodes reports whether the later version of a pool needs no new assumption about nodes: it selects all nodes that
 // the earlier version selects, or a node without special labels.
-func keepsNodes(before, after Fields) bool {
+func keepsNodes(before, after untyped.Fields) bool {
 	selector := nodeSelectorOf(after)
 	return selector.includes(nodeSelectorOf(before)) || selector.selects(&node{})
 }

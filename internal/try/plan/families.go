@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -39,7 +40,7 @@ func (p *Plan) chooseFamilies() []int {
 // policy of another family does not add that family. The result is nil unless the input has Nodes from a cluster, and
 // shows the addresses of Pods.
 func (p *Plan) familiesOfCluster() (families []int) {
-	if !slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil && n.object.live }) {
+	if !slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil && n.object.Live }) {
 		return nil
 	}
 	var has [2]bool
@@ -58,7 +59,7 @@ func (p *Plan) familiesOfCluster() (families []int) {
 	}
 	for _, o := range p.kept {
 		for _, a := range clusterIPs(o) {
-			has[policy.Family(a)] = has[policy.Family(a)] || o.live
+			has[policy.Family(a)] = has[policy.Family(a)] || o.Live
 		}
 	}
 	return slices.DeleteFunc([]int{v4, v6}, func(family int) bool { return !has[family] })
@@ -79,8 +80,8 @@ func (p *Plan) familiesOfManifests() []int {
 		return []int{v6}
 	case p.configuredFamilies[v6],
 		slices.ContainsFunc(p.nodes, func(n *node) bool { return n.podCIDRs[v6].IsValid() }),
-		slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.pod() == nil && !o.is(kube.KindNode) && usesIPv6(o.Fields["spec"])
+		slices.ContainsFunc(p.kept, func(o *untyped.Object) bool {
+			return o.Pod() == nil && !o.Is(kube.KindNode) && usesIPv6(o.Fields["spec"])
 		}):
 		return []int{v4, v6}
 	}

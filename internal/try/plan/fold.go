@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"towtank/agent/config"
+	"towtank/internal/try/plan/untyped"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -40,7 +39,7 @@ const (
 func (p *Plan) fold(maxPods int) {
 	all := p.podCount
 	for _, o := range p.kept {
-		if o.is(kube.KindDaemonSet) {
+		if o.Is(kube.KindDaemonSet) {
 			all += len(p.nodes) - 1
 		}
 	}
@@ -103,18 +102,18 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 // from each group of equivalent Pods, keyed by the ID of the group's first remaining Pod.
 func (s *foldAnalysis) chooseAssignedPods(
 	nodeTargets map[*node]*node,
-) (keptPods map[*object]*node, omittedCounts map[string]int) {
-	keptPods = map[*object]*node{}
+) (keptPods map[*untyped.Object]*node, omittedCounts map[string]int) {
+	keptPods = map[*untyped.Object]*node{}
 	omittedCounts = map[string]int{}
 	for _, c := range s.classes {
-		var chosen []*object
+		var chosen []*untyped.Object
 		if c.placementMatters {
 			chosen = s.choosePerNode(c, nodeTargets, keptPods)
 		} else {
 			chosen = s.choosePair(c, nodeTargets, keptPods)
 		}
 		if more := len(c.pods) - len(chosen); more > 0 {
-			omittedCounts[chosen[0].id()] = more
+			omittedCounts[chosen[0].ID()] = more
 		}
 	}
 	return keptPods, omittedCounts
@@ -123,8 +122,8 @@ func (s *foldAnalysis) chooseAssignedPods(
 // choosePerNode returns the Pods of the group c that stay when the cluster is shrunk: up to podsPerClass Pods on each
 // remaining node. A node remains if the map targets maps it to itself. Each chosen Pod is added to keptPods, with its
 // node. Ignoring the removed nodes is safe, because interchangeable nodes have the same number of the group's Pods.
-func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
-	var chosen []*object
+func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptPods map[*untyped.Object]*node) []*untyped.Object {
+	var chosen []*untyped.Object
 	count := map[*node]int{}
 	for _, pod := range c.pods {
 		if n := s.nodeOf[pod]; targets[n] == n && count[n] < podsPerClass {
@@ -139,14 +138,14 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptP
 // choosePair returns the two Pods of the group c that stay when the cluster is shrunk, or the group's only Pod. Each
 // chosen Pod is added to keptPods, with its new node. The two Pods get different nodes, unless the whole group was on
 // one node. The map targets gives, for each original node, the remaining node that takes its Pods.
-func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
+func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods map[*untyped.Object]*node) []*untyped.Object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
 	keptPods[first] = target
 	if len(c.pods) == 1 {
 		return c.pods
 	}
-	elsewhere := slices.IndexFunc(c.pods, func(pod *object) bool { return s.nodeOf[pod] != s.nodeOf[first] })
+	elsewhere := slices.IndexFunc(c.pods, func(pod *untyped.Object) bool { return s.nodeOf[pod] != s.nodeOf[first] })
 	second := c.pods[max(1, elsewhere)]
 	keptPods[second] = targets[s.nodeOf[second]]
 	if keptPods[second] == target && elsewhere > 0 {
@@ -154,7 +153,7 @@ func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods
 		kind := s.nodesByKind[s.traits[target].kind]
 		keptPods[second] = kind[(slices.Index(kind, target)+1)%s.minNodesPerKind]
 	}
-	return []*object{first, second}
+	return []*untyped.Object{first, second}
 }
 
 // podCapacity returns the number of Pods that fit into the IPv4 Pod CIDR of n, or MaxPods if n has none.
@@ -173,7 +172,7 @@ func podCapacity(n *node) int {
 // If a node's old CIDR comes from the input, the new CIDR must lie in the same policy ipBlocks. The boolean result is
 // false if a node needs a larger CIDR but cannot get one, for example because its Pods must keep their addresses.
 func (s *foldAnalysis) widenPodCIDRs(
-	targets map[*node]*node, staying map[*object]*node,
+	targets map[*node]*node, staying map[*untyped.Object]*node,
 ) (map[*node]netip.Prefix, bool) {
 	if !slices.ContainsFunc(s.nodes, func(n *node) bool { return targets[n] != n }) {
 		return nil, true
@@ -223,46 +222,40 @@ func (s *foldAnalysis) widenPodCIDRs(
 	return networks, true
 }
 
-// copyFields replaces o.Fields with a deep copy and returns it, so that edits do not affect Plan.Objects.
-func (o *object) copyFields() Fields {
-	o.Fields = runtime.DeepCopyJSON(o.Fields)
-	return o.Fields
-}
-
 // foldWorkloads lowers the replica count of each workload to the number that the shrunken cluster needs. It records in
 // the map foldedPods, by workload ID, how many Pods each workload loses. For a DaemonSet, those are its Pods on removed
 // nodes. A node is removed if the map targets maps it to another node.
 func (s *foldAnalysis) foldWorkloads(targets map[*node]*node, foldedPods map[string]int) {
 	for _, w := range s.scheduled {
-		more := w.replicas() - w.keptReplicas
+		more := w.Replicas() - w.keptReplicas
 		if more > 0 {
-			w.copyFields().Map("spec")["replicas"] = float64(w.keptReplicas)
+			w.CopyFields().Map("spec")["replicas"] = float64(w.keptReplicas)
 			s.podCount -= more
 		}
 		for _, n := range w.fits {
-			if w.is(kube.KindDaemonSet) && targets[n] != n {
+			if w.Is(kube.KindDaemonSet) && targets[n] != n {
 				more++
 			}
 		}
 		if more > 0 {
-			foldedPods[w.id()] = more
+			foldedPods[w.ID()] = more
 		}
 	}
 }
 
-func (s *foldAnalysis) foldAssignedPods(staying map[*object]*node) {
+func (s *foldAnalysis) foldAssignedPods(staying map[*untyped.Object]*node) {
 	gone := map[lang.PodRef]bool{}
-	s.kept = slices.DeleteFunc(s.kept, func(o *object) bool {
+	s.kept = slices.DeleteFunc(s.kept, func(o *untyped.Object) bool {
 		oldNode := s.nodeOf[o]
 		newNode := staying[o]
 		if oldNode != nil && newNode == nil {
-			gone[lang.PodRef{Namespace: o.namespace, Name: o.name}] = true
+			gone[lang.PodRef{Namespace: o.Namespace, Name: o.Name}] = true
 			s.podCount--
 			return true
 		}
 		if oldNode != newNode {
-			o.copyFields().Map("spec")["nodeName"] = newNode.name
-			o.Map("metadata", "annotations").remove(kubelet.AddressesAnnotation)
+			o.CopyFields().Map("spec")["nodeName"] = newNode.name
+			o.Map("metadata", "annotations").Remove(kubelet.AddressesAnnotation)
 		}
 		return false
 	})
@@ -289,19 +282,19 @@ func (s *foldAnalysis) foldNodes(targets map[*node]*node, networks map[*node]net
 		return
 	}
 	s.nodes = stay
-	s.kept = slices.DeleteFunc(s.kept, func(o *object) bool { return o.is(kube.KindNode) })
+	s.kept = slices.DeleteFunc(s.kept, func(o *untyped.Object) bool { return o.Is(kube.KindNode) })
 	s.externalHost.IPs = s.externalHostIPs
 	for _, n := range stay {
 		if network, ok := networks[n]; ok {
 			n.podCIDRs[v4] = network
 			for _, pod := range n.pods {
-				if pod.requestsFixedAddress() {
-					pod.copyFields().Map("metadata", "annotations").remove(kubelet.AddressesAnnotation)
+				if requestsFixedAddress(pod) {
+					pod.CopyFields().Map("metadata", "annotations").Remove(kubelet.AddressesAnnotation)
 				}
 			}
 		}
 		if n.object != nil {
-			n.object.copyFields()
+			n.object.CopyFields()
 			s.kept = append(s.kept, n.object)
 		}
 		s.writeNodeObject(n)
@@ -324,7 +317,7 @@ const maxEnforcedPolicies = 100
 func (p *Plan) WithoutEnforcement() *lang.File {
 	count := 0
 	for _, o := range p.kept {
-		if o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) {
+		if o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) {
 			count++
 		}
 	}
@@ -351,11 +344,11 @@ func (p *Plan) isClearlyOverBudget() bool {
 		for _, rule := range slices.Concat(o.Maps("spec", "ingress"), o.Maps("spec", "egress")) {
 			for _, peer := range slices.Concat(rule.Maps("from"), rule.Maps("to")) {
 				if all := peer.Map("namespaceSelector"); all != nil && len(all)+len(peer.Map("podSelector")) == 0 {
-					covered[o.namespace] += p.podCount
+					covered[o.Namespace] += p.podCount
 				}
 			}
 		}
-		if covered[o.namespace] > BudgetPeers {
+		if covered[o.Namespace] > BudgetPeers {
 			return true
 		}
 	}

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -12,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 )
@@ -29,15 +29,15 @@ type foldAnalysis struct {
 
 	traits      map[*node]*nodeTraits
 	nodesByKind map[string][]*node
-	nodeOf      map[*object]*node // for the Pods that have a nodeName
+	nodeOf      map[*untyped.Object]*node // for the Pods that have a nodeName
 	classes     []*podClass
 	scheduled   []*scheduledWorkload
 
 	blocks            *ipBlocks
 	selectsSinglePods bool // a selector uses one of perPodLabels
-	byLabel           map[string][]*object
+	byLabel           map[string][]*untyped.Object
 	// local has the Pods and workloads behind Services that prefer or require endpoints near the client.
-	local map[*object]locality
+	local map[*untyped.Object]locality
 	// referencedIPs is the set of addresses that Services, endpoints and Egresses refer to.
 	referencedIPs map[netip.Addr]bool
 	// podFacts has a text for each Pod ID that encodes the Pod's state and the Services that it is configured to use.
@@ -62,7 +62,7 @@ type nodeTraits struct {
 // podClass is a group of equivalent Pods: policies and Services treat them all alike. Only Pods with a nodeName are
 // grouped. The Pods are sorted by name.
 type podClass struct {
-	pods []*object
+	pods []*untyped.Object
 	// placementMatters is set if other Pods or external clients are affected by which nodes run these Pods.
 	placementMatters bool
 }
@@ -70,7 +70,7 @@ type podClass struct {
 // scheduledWorkload is an object whose Pods the simulated cluster places on nodes. It is either a workload, such as a
 // Deployment, or a single Pod that has no nodeName.
 type scheduledWorkload struct {
-	*object
+	*untyped.Object
 	fits         []*node
 	keptReplicas int // the number of replicas after folding
 }
@@ -82,10 +82,10 @@ func newFoldAnalysis(p *Plan) *foldAnalysis {
 		Plan:            p,
 		minNodesPerKind: nodesPerKind,
 		traits:          map[*node]*nodeTraits{},
-		nodeOf:          map[*object]*node{},
+		nodeOf:          map[*untyped.Object]*node{},
 		blocks:          newIPBlocks(),
-		byLabel:         map[string][]*object{},
-		local:           map[*object]locality{},
+		byLabel:         map[string][]*untyped.Object{},
+		local:           map[*untyped.Object]locality{},
 		referencedIPs:   map[netip.Addr]bool{},
 		podFacts:        map[string]string{},
 	}
@@ -100,21 +100,8 @@ func newFoldAnalysis(p *Plan) *foldAnalysis {
 	return s
 }
 
-func (s *foldAnalysis) giveUp(o *object, why string) {
-	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.InputIDs[o.id()], o.id())+" "+why)
-}
-
-func asJSON(parts ...any) string {
-	data, _ := json.Marshal(parts) // they came from JSON
-	return string(data)
-}
-
-// decodeAs converts f to the API type T. It ignores conversion errors, because the API server reports them later.
-func decodeAs[T any](f Fields) *T {
-	out := new(T)
-	data, _ := json.Marshal(f)
-	_ = json.Unmarshal(data, out)
-	return out
+func (s *foldAnalysis) giveUp(o *untyped.Object, why string) {
+	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.InputIDs[o.ID()], o.ID())+" "+why)
 }
 
 func labelKey(namespace, key, value string) string { return namespace + "/" + key + "=" + value }
@@ -123,7 +110,7 @@ func (s *foldAnalysis) index() {
 	for _, n := range s.nodes {
 		t := &nodeTraits{typed: &corev1.Node{}, ready: true}
 		if n.object != nil {
-			t.typed = decodeAs[corev1.Node](n.object.Fields)
+			t.typed = untyped.DecodeAs[corev1.Node](n.object.Fields)
 		}
 		t.typed.Name = n.name
 		usual := labels.Merge(defaultNodeLabels, labels.Set{corev1.LabelHostname: n.name})
@@ -137,15 +124,15 @@ func (s *foldAnalysis) index() {
 		}
 	}
 	for _, o := range s.kept {
-		has := o.pod().Map("metadata", "labels")
+		has := o.Pod().Map("metadata", "labels")
 		for key := range has {
-			at := labelKey(o.namespace, key, has.Text(key))
+			at := labelKey(o.Namespace, key, has.Text(key))
 			s.byLabel[at] = append(s.byLabel[at], o)
 		}
-		if o.is(kube.KindIPPool) {
+		if o.Is(kube.KindIPPool) {
 			s.giveUp(o, "gives Pods their addresses")
 		}
-		s.keepNodes = s.keepNodes || o.is(kube.KindEgress, kube.KindExternalIPPool)
+		s.keepNodes = s.keepNodes || o.Is(kube.KindEgress, kube.KindExternalIPPool)
 	}
 	for _, r := range s.referencedAddresses() {
 		s.referencedIPs[r.first] = true
@@ -189,7 +176,7 @@ func (s *foldAnalysis) readPolicies() {
 		}
 	}
 	for _, o := range s.kept {
-		if !o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindService, kube.KindEgress) {
+		if !o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindService, kube.KindEgress) {
 			continue
 		}
 		s.selectsSinglePods = s.selectsSinglePods || usesPerPodLabel(o.Fields["spec"])
@@ -198,8 +185,8 @@ func (s *foldAnalysis) readPolicies() {
 				s.blocks.add(peer.Text("ipBlock", "cidr"))
 				s.blocks.add(peer.Texts("ipBlock", "except")...)
 				s.blocks.add(peer.Texts("networks")...)
-				if selector := peer.Map("nodes"); selector != nil && !selectors[asJSON(selector)] {
-					selectors[asJSON(selector)] = true
+				if selector := peer.Map("nodes"); selector != nil && !selectors[untyped.AsJSON(selector)] {
+					selectors[untyped.AsJSON(selector)] = true
 					s.markSelectedNodes(selector, len(selectors))
 				}
 			}
@@ -207,7 +194,7 @@ func (s *foldAnalysis) readPolicies() {
 	}
 }
 
-func (s *foldAnalysis) markSelectedNodes(selector Fields, number int) {
+func (s *foldAnalysis) markSelectedNodes(selector untyped.Fields, number int) {
 	selects := labelSelector(selector, podLabel)
 	for _, t := range s.traits {
 		if selects(selectorSubject{podLabels: t.typed.Labels}) {
@@ -217,21 +204,21 @@ func (s *foldAnalysis) markSelectedNodes(selector Fields, number int) {
 }
 
 // backends returns the Pods and workloads that a Service may select.
-func (s *foldAnalysis) backends(svc *object) []*object {
+func (s *foldAnalysis) backends(svc *untyped.Object) []*untyped.Object {
 	selector := maps.Clone(svc.Map("spec", "selector"))
 	if len(selector) == 0 {
 		return nil
 	}
-	selector.remove(perPodLabels...)
-	selector.remove("pod-template-hash")
+	selector.Remove(perPodLabels...)
+	selector.Remove("pod-template-hash")
 	candidates := s.kept
 	for key := range selector {
-		if list := s.byLabel[labelKey(svc.namespace, key, selector.Text(key))]; len(list) < len(candidates) {
+		if list := s.byLabel[labelKey(svc.Namespace, key, selector.Text(key))]; len(list) < len(candidates) {
 			candidates = list
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(candidates), func(o *object) bool {
-		return o.pod() == nil || o.namespace != svc.namespace || !selects(selector, o.pod().Map("metadata", "labels"))
+	return slices.DeleteFunc(slices.Clone(candidates), func(o *untyped.Object) bool {
+		return o.Pod() == nil || o.Namespace != svc.Namespace || !untyped.Selects(selector, o.Pod().Map("metadata", "labels"))
 	})
 }
 
@@ -249,7 +236,7 @@ func (s *foldAnalysis) readServices() {
 				s.giveUp(svc, "has hints of its own")
 			}
 		}
-		if !svc.is(kube.KindService) {
+		if !svc.Is(kube.KindService) {
 			continue
 		}
 		distribution := svc.Text("spec", "trafficDistribution")
@@ -274,10 +261,10 @@ func (s *foldAnalysis) readServices() {
 				external: previous.external || wanted.external,
 				hinted:   previous.hinted || wanted.hinted,
 			}
-			if s.nodeOf[o] != nil || o.is(kube.KindDaemonSet) || o.pod().List("spec", "schedulingGates") != nil {
+			if s.nodeOf[o] != nil || o.Is(kube.KindDaemonSet) || o.Pod().List("spec", "schedulingGates") != nil {
 				continue
 			}
-			replicas += o.replicas()
+			replicas += o.Replicas()
 			if wanted.internal || wanted.hinted {
 				s.giveUp(svc, "depends on the nodes of its endpoints")
 			}
@@ -295,25 +282,25 @@ func (s *foldAnalysis) findScheduled() {
 	ports := 0
 	total := 0
 	for _, o := range s.kept {
-		spec := o.pod().Map("spec")
+		spec := o.Pod().Map("spec")
 		if spec == nil || s.nodeOf[o] != nil || spec.List("schedulingGates") != nil {
 			continue
 		}
-		daemon := o.is(kube.KindDaemonSet)
-		constraints := Fields{
+		daemon := o.Is(kube.KindDaemonSet)
+		constraints := untyped.Fields{
 			"nodeName": spec["nodeName"], "nodeSelector": spec["nodeSelector"], "tolerations": spec["tolerations"],
-			"affinity": Fields{"nodeAffinity": spec.Map("affinity", "nodeAffinity")},
+			"affinity": untyped.Fields{"nodeAffinity": spec.Map("affinity", "nodeAffinity")},
 		}
-		key := asJSON(daemon, constraints)
+		key := untyped.AsJSON(daemon, constraints)
 		if _, known := fitting[key]; !known {
-			fitting[key] = s.fittingNodes(decodeAs[corev1.PodSpec](constraints), daemon, len(fitting))
+			fitting[key] = s.fittingNodes(untyped.DecodeAs[corev1.PodSpec](constraints), daemon, len(fitting))
 		}
-		w := &scheduledWorkload{object: o, fits: fitting[key], keptReplicas: min(o.replicas(), podsPerClass)}
+		w := &scheduledWorkload{Object: o, fits: fitting[key], keptReplicas: min(o.Replicas(), podsPerClass)}
 		s.scheduled = append(s.scheduled, w)
 		hasAntiAffinity := len(spec.List("affinity", "podAntiAffinity", requiredAffinity)) > 0
-		replicasDiffer := s.selectsSinglePods && o.is(kube.KindStatefulSet)
+		replicasDiffer := s.selectsSinglePods && o.Is(kube.KindStatefulSet)
 		if hasAntiAffinity || usesHostPorts(spec) || s.local[o].external || replicasDiffer {
-			w.keptReplicas = o.replicas()
+			w.keptReplicas = o.Replicas()
 		}
 		if hasAntiAffinity {
 			s.minNodesPerKind = max(s.minNodesPerKind, w.keptReplicas)
@@ -321,9 +308,9 @@ func (s *foldAnalysis) findScheduled() {
 		if usesHostPorts(spec) && !daemon {
 			ports += w.keptReplicas
 		}
-		replicasByKey[key] += o.replicas()
-		total += o.replicas()
-		if o.replicas() > kube.MaxReplicas {
+		replicasByKey[key] += o.Replicas()
+		total += o.Replicas()
+		if o.Replicas() > kube.MaxReplicas {
 			s.giveUp(o, "has too many replicas") // the API server reports it
 		}
 	}
@@ -388,9 +375,9 @@ func (s *foldAnalysis) computeNodeKeys() {
 		hinted = hinted || s.local[o].hinted
 	}
 	for _, w := range s.scheduled {
-		if local := s.local[w.object]; local.internal || local.hinted {
+		if local := s.local[w.Object]; local.internal || local.hinted {
 			for _, n := range w.fits {
-				near[n] = append(near[n], w.id())
+				near[n] = append(near[n], w.ID())
 			}
 		}
 	}
@@ -419,7 +406,7 @@ func (s *foldAnalysis) computeNodeKeys() {
 			}
 		}
 		t.hostVerdictKey += " " + t.verdictKey
-		t.kind += asJSON(t.hostVerdictKey, t.typed.Spec.Unschedulable, t.typed.Annotations)
+		t.kind += untyped.AsJSON(t.hostVerdictKey, t.typed.Spec.Unschedulable, t.typed.Annotations)
 		for _, taint := range t.typed.Spec.Taints {
 			t.kind += " " + taint.ToString()
 		}
@@ -429,34 +416,34 @@ func (s *foldAnalysis) computeNodeKeys() {
 // podKey returns a key for grouping equivalent Pods. Two Pods get the same key if they have the same owner, and differ
 // only in details that affect no connection, such as their names. Their nodes are not compared, and their IP addresses
 // only need to match the same ipBlocks of policies. A Pod without an owner has a unique key.
-func (s *foldAnalysis) podKey(pod *object) string {
-	id, owner := pod.id(), s.InputIDs[pod.id()]
+func (s *foldAnalysis) podKey(pod *untyped.Object) string {
+	id, owner := pod.ID(), s.InputIDs[pod.ID()]
 	podLabels := maps.Clone(pod.Map("metadata", "labels"))
 	spec := maps.Clone(pod.Map("spec"))
 	if owner != "" && !s.selectsSinglePods {
-		podLabels.remove(perPodLabels...)
+		podLabels.Remove(perPodLabels...)
 	}
 	// Never fold a bare Pod: a comparison matches it by name, and its labels may differ in the other input.
 	if owner == "" {
 		owner = id
 	}
-	spec.remove("nodeName", "hostname", "affinity")
+	spec.Remove("nodeName", "hostname", "affinity")
 	annotations := maps.Clone(pod.Map("metadata", "annotations"))
-	annotations.remove(kubelet.AddressesAnnotation)
+	annotations.Remove(kubelet.AddressesAnnotation)
 	w := s.Workload(id)
 	var blocks []netip.Prefix
 	for _, a := range w.Addresses {
 		blocks = append(blocks, s.blocks.longestMatch(a))
 	}
-	return asJSON(pod.namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id],
+	return untyped.AsJSON(pod.Namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id],
 		w.Resolvers, w.OwnResolver, blocks, w.HasAssumedPorts, w.NeverReady)
 }
 
 func (s *foldAnalysis) findClasses() {
 	byKey := map[string]*podClass{}
 	bound := map[*node][]string{}
-	pods := slices.SortedFunc(maps.Keys(s.nodeOf), func(a, b *object) int {
-		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
+	pods := slices.SortedFunc(maps.Keys(s.nodeOf), func(a, b *untyped.Object) int {
+		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
 	isAddressed := func(a netip.Addr) bool { return s.referencedIPs[a] }
 	for _, pod := range pods {
@@ -464,8 +451,8 @@ func (s *foldAnalysis) findClasses() {
 		t := s.traits[n]
 		key := s.podKey(pod) + t.verdictKey
 		if s.local[pod].hinted || (spec["hostNetwork"] != true &&
-			slices.ContainsFunc(s.Workload(pod.id()).Addresses, isAddressed)) {
-			key = pod.id()
+			slices.ContainsFunc(s.Workload(pod.ID()).Addresses, isAddressed)) {
+			key = pod.ID()
 			t.pinned = true
 		}
 		c := byKey[key]
@@ -477,7 +464,7 @@ func (s *foldAnalysis) findClasses() {
 		}
 		c.pods = append(c.pods, pod)
 		if c.placementMatters {
-			bound[n] = append(bound[n], c.pods[0].id())
+			bound[n] = append(bound[n], c.pods[0].ID())
 		}
 	}
 	for _, n := range s.nodes {
@@ -503,9 +490,9 @@ func (s *foldAnalysis) checkScheduled() {
 	}
 	topology := map[string]bool{}
 	for _, w := range s.scheduled {
-		spec := w.pod().Map("spec")
+		spec := w.Pod().Map("spec")
 		if len(spec.List("affinity", "podAffinity", requiredAffinity)) > 0 {
-			s.giveUp(w.object, "has a required podAffinity")
+			s.giveUp(w.Object, "has a required podAffinity")
 		}
 		for _, term := range spec.Maps("affinity", "podAntiAffinity", requiredAffinity) {
 			topology[term.Text("topologyKey")] = true
@@ -516,15 +503,15 @@ func (s *foldAnalysis) checkScheduled() {
 			}
 			return s.traits[n].verdictKey
 		}
-		if !w.is(kube.KindDaemonSet) && slices.ContainsFunc(w.fits, func(n *node) bool {
+		if !w.Is(kube.KindDaemonSet) && slices.ContainsFunc(w.fits, func(n *node) bool {
 			return verdictKey(n) != verdictKey(w.fits[0]) || s.traits[n].pinned
 		}) {
-			s.giveUp(w.object, "can run on nodes that policies or Services treat differently")
+			s.giveUp(w.Object, "can run on nodes that policies or Services treat differently")
 		}
 	}
 	owners := map[string]string{}
 	for _, o := range s.kept {
-		for _, term := range o.pod().Maps("spec", "affinity", "podAntiAffinity", requiredAffinity) {
+		for _, term := range o.Pod().Maps("spec", "affinity", "podAntiAffinity", requiredAffinity) {
 			if !s.selectsOnlyOwnWorkload(o, term, owners) {
 				s.giveUp(o, "has a required podAntiAffinity to other workloads")
 			}
@@ -548,24 +535,24 @@ func (s *foldAnalysis) checkScheduled() {
 //
 // The map ownerCache saves work between calls. It maps a label to the ID of the only workload that has the label, or to
 // "several" if there is more than one.
-func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, ownerCache map[string]string) bool {
+func (s *foldAnalysis) selectsOnlyOwnWorkload(o *untyped.Object, term untyped.Fields, ownerCache map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
-	ownerOf := func(o *object) string { return cmp.Or(s.InputIDs[o.id()], o.id()) }
+	ownerOf := func(o *untyped.Object) string { return cmp.Or(s.InputIDs[o.ID()], o.ID()) }
 	var required []string
 	for key := range term.Map("labelSelector", "matchLabels") {
-		required = append(required, labelKey(o.namespace, key, term.Text("labelSelector", "matchLabels", key)))
+		required = append(required, labelKey(o.Namespace, key, term.Text("labelSelector", "matchLabels", key)))
 	}
 	for _, e := range term.Maps("labelSelector", "matchExpressions") {
 		if values := e.Texts("values"); e.Text("operator") == "In" && len(values) == 1 {
-			required = append(required, labelKey(o.namespace, e.Text("key"), values[0]))
+			required = append(required, labelKey(o.Namespace, e.Text("key"), values[0]))
 		}
 	}
 	return slices.ContainsFunc(required, func(label string) bool {
 		if list := s.byLabel[label]; ownerCache[label] == "" && len(list) > 0 {
 			ownerCache[label] = ownerOf(list[0])
-			if slices.ContainsFunc(list, func(other *object) bool { return ownerOf(other) != ownerCache[label] }) {
+			if slices.ContainsFunc(list, func(other *untyped.Object) bool { return ownerOf(other) != ownerCache[label] }) {
 				ownerCache[label] = "several"
 			}
 		}

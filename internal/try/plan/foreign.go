@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
@@ -93,7 +94,7 @@ func requirement(readLabel labelReader, operator string, values []string) matche
 
 // labelSelector returns the matcher for a Kubernetes label selector. readerForKey supplies the labelReader for each
 // label key in the selector. A nil selector matches everything.
-func labelSelector(selector Fields, readerForKey func(key string) labelReader) matcher {
+func labelSelector(selector untyped.Fields, readerForKey func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
 		if text, ok := value.(string); ok {
@@ -109,44 +110,37 @@ func labelSelector(selector Fields, readerForKey func(key string) labelReader) m
 }
 
 const (
-	ciliumAPI    = "cilium.io"
-	calicoAPI    = "projectcalico.org"
-	calicoCRDAPI = "crd.projectcalico.org"
-	antreaAPI    = "crd.antrea.io"
-	policyAPI    = "policy.networking.k8s.io"
+	ciliumAPI = "cilium.io"
+
+	antreaAPI = "crd.antrea.io"
 )
 
 // clusterScopedPolicies lists the cluster-scoped policy kinds that the simulated API server does not know. Each entry
 // is the kind, a space and the API group.
 var clusterScopedPolicies = []string{
-	"CiliumClusterwideNetworkPolicy " + ciliumAPI, "GlobalNetworkPolicy " + calicoAPI,
-	"GlobalNetworkPolicy " + calicoCRDAPI, "ClusterNetworkPolicy " + antreaAPI,
-	kindAdmin + " " + policyAPI, kindBaseline + " " + policyAPI,
-}
-
-// isStaged reports whether o is one of Calico's staged policies, which are previews and never enforced.
-func isStaged(o *object) bool {
-	return strings.HasPrefix(o.kind, "Staged") && (o.group() == calicoAPI || o.group() == calicoCRDAPI)
+	"CiliumClusterwideNetworkPolicy " + ciliumAPI, "GlobalNetworkPolicy " + untyped.CalicoAPI,
+	"GlobalNetworkPolicy " + untyped.CalicoCRDAPI, "ClusterNetworkPolicy " + antreaAPI,
+	untyped.KindAdmin + " " + untyped.PolicyAPI, untyped.KindBaseline + " " + untyped.PolicyAPI,
 }
 
 // recordForeignPolicy adds the object o to p.Foreign if it is a network policy. It is called for objects that are left
 // out of the simulated cluster, such as Cilium's policies. Calico's staged policies are ignored, because they are never
 // enforced.
-func (p *Plan) recordForeignPolicy(o *object) {
-	if !strings.HasSuffix(o.kind, "NetworkPolicy") || isStaged(o) {
+func (p *Plan) recordForeignPolicy(o *untyped.Object) {
+	if !strings.HasSuffix(o.Kind, "NetworkPolicy") || untyped.IsStaged(o) {
 		return
 	}
-	f := Foreign{ID: o.id(), Ingress: true, Egress: true}
-	if kube.Kind(o.kind).APIVersion() != "" || p.Objects[f.ID] != nil {
-		f.ID = o.kind + "." + o.group() + " " + o.key() // kubectl also disambiguates kinds as KIND.GROUP
+	f := Foreign{ID: o.ID(), Ingress: true, Egress: true}
+	if kube.Kind(o.Kind).APIVersion() != "" || p.Objects[f.ID] != nil {
+		f.ID = o.Kind + "." + o.Group() + " " + o.Key() // kubectl also disambiguates kinds as KIND.GROUP
 	}
 	selects := matcher(matchAll)
-	namespace := o.namespace
-	switch o.kind + " " + o.group() {
+	namespace := o.Namespace
+	switch o.Kind + " " + o.Group() {
 	case "CiliumNetworkPolicy " + ciliumAPI, "CiliumClusterwideNetworkPolicy " + ciliumAPI:
 		selects, f.Ingress, f.Egress = ciliumScope(o)
-	case "NetworkPolicy " + calicoAPI, "NetworkPolicy " + calicoCRDAPI, "GlobalNetworkPolicy " + calicoAPI,
-		"GlobalNetworkPolicy " + calicoCRDAPI:
+	case "NetworkPolicy " + untyped.CalicoAPI, "NetworkPolicy " + untyped.CalicoCRDAPI, "GlobalNetworkPolicy " + untyped.CalicoAPI,
+		"GlobalNetworkPolicy " + untyped.CalicoCRDAPI:
 		selects, f.Ingress, f.Egress = calicoScope(o, p.hasHostEndpoints)
 	case "NetworkPolicy " + antreaAPI, "ClusterNetworkPolicy " + antreaAPI:
 		selects, f.Ingress, f.Egress = antreaScope(o)
@@ -161,20 +155,20 @@ func (p *Plan) recordForeignPolicy(o *object) {
 	}
 	p.Foreign = append(p.Foreign, f)
 	p.customObjects[f.ID] = o
-	p.Objects[f.ID] = Fields{"spec": o.Fields["spec"]}
+	p.Objects[f.ID] = untyped.Fields{"spec": o.Fields["spec"]}
 	if specs := o.Fields["specs"]; specs != nil {
 		p.Objects[f.ID]["specs"] = specs
 	}
 }
 
-func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
+func ciliumScope(o *untyped.Object) (selects matcher, ingress, egress bool) {
 	find := func(key string) labelReader {
 		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")
 		if name, ok := strings.CutPrefix(key, "io.cilium.k8s.namespace.labels."); ok {
 			return namespaceLabel(name)
 		}
 		switch {
-		case key == "io.kubernetes.pod.namespace" && o.namespace == "":
+		case key == "io.kubernetes.pod.namespace" && o.Namespace == "":
 			return namespaceName
 		case strings.Contains(key, ":"), strings.HasPrefix(key, "io.cilium."), strings.HasPrefix(key, "io.kubernetes."),
 			strings.HasPrefix(key, "k8s."), strings.HasPrefix(key, "any."):
@@ -205,15 +199,15 @@ func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
 // calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that the policy
 // may affect. hasHostEndpoints is true if the input has a Calico HostEndpoint, so that policies may also apply to
 // nodes.
-func calicoScope(o *object, hasHostEndpoints bool) (selects matcher, ingress, egress bool) {
+func calicoScope(o *untyped.Object, hasHostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
 	maySelectNodes := hasHostEndpoints && spec.Text("namespaceSelector") == ""
-	if o.namespace == "" && (spec["applyOnForward"] == true || maySelectNodes) {
+	if o.Namespace == "" && (spec["applyOnForward"] == true || maySelectNodes) {
 		return matchAll, true, true
 	}
 	types := spec.Texts("types")
 	ingress, egress = slices.Contains(types, "Ingress"), slices.Contains(types, "Egress")
-	if len(types) == 0 && o.group() == calicoAPI { // only Calico's API server fills in the types
+	if len(types) == 0 && o.Group() == untyped.CalicoAPI { // only Calico's API server fills in the types
 		egress = len(spec.List("egress")) > 0
 		ingress = len(spec.List("ingress")) > 0 || !egress
 	}
@@ -225,7 +219,7 @@ func calicoScope(o *object, hasHostEndpoints bool) (selects matcher, ingress, eg
 	}, ingress, egress
 }
 
-func antreaScope(o *object) (selects matcher, ingress, egress bool) {
+func antreaScope(o *untyped.Object) (selects matcher, ingress, egress bool) {
 	in := o.Maps("spec", "ingress")
 	out := o.Maps("spec", "egress")
 	targets := o.Maps("spec", "appliedTo")

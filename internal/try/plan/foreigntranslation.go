@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/sim/kube"
 )
@@ -19,22 +20,24 @@ import (
 //   - The input has an AdminNetworkPolicy or another object of that API group. The precedence of such policies depends
 //     on the plugin's version.
 func (p *Plan) translateForeignPolicies() {
-	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
-	isAdmin := func(o *object) bool { return o.group() == policyAPI }
+	isCalico := func(o *untyped.Object) bool {
+		return o.Group() == untyped.CalicoAPI || o.Group() == untyped.CalicoCRDAPI
+	}
+	isAdmin := func(o *untyped.Object) bool { return o.Group() == untyped.PolicyAPI }
 	if p.Foreign == nil || p.RunsTowtank || p.rollout || slices.ContainsFunc(p.all, isAdmin) ||
 		(p.RunsCilium && slices.ContainsFunc(p.all, isCalico)) {
 		return
 	}
-	hasSets := slices.ContainsFunc(p.all, func(o *object) bool { return strings.HasSuffix(o.kind, "NetworkSet") })
+	hasSets := slices.ContainsFunc(p.all, func(o *untyped.Object) bool { return strings.HasSuffix(o.Kind, "NetworkSet") })
 	for i := range p.Foreign {
 		f := &p.Foreign[i]
 		o := p.customObjects[f.ID]
-		origin := policy.Origin{ID: f.ID, Namespace: o.namespace, UnknownLabels: controllerLabels,
-			HasAPIAddress: len(p.APIServer) > 0, HasNetworkSets: hasSets || o.live}
+		origin := policy.Origin{ID: f.ID, Namespace: o.Namespace, UnknownLabels: controllerLabels,
+			HasAPIAddress: len(p.APIServer) > 0, HasNetworkSets: hasSets || o.Live}
 		spec, _ := json.Marshal(o.Map("spec")) // it came from JSON
 		switch {
 		case o.Map("spec") == nil || o.Fields["specs"] != nil:
-		case o.group() == ciliumAPI:
+		case o.Group() == ciliumAPI:
 			f.Computed = policy.OfCilium(origin, spec)
 		case isCalico(o) && !p.hasHostEndpoints:
 			if _, ingress, egress := calicoScope(o, false); ingress || egress {
@@ -44,12 +47,12 @@ func (p *Plan) translateForeignPolicies() {
 		if f.Computed == nil {
 			continue
 		}
-		p.omittedCounts[o.omittedAs()]--
-		if p.omittedCounts[o.omittedAs()] == 0 {
-			delete(p.omittedCounts, o.omittedAs())
+		p.omittedCounts[omittedAs(o)]--
+		if p.omittedCounts[omittedAs(o)] == 0 {
+			delete(p.omittedCounts, omittedAs(o))
 		}
 		p.assume("the policies of %s are enforced with the plugin's default settings; their verdicts are computed, "+
-			"and no packet confirms them", o.group())
+			"and no packet confirms them", o.Group())
 	}
 }
 
@@ -60,12 +63,12 @@ func (p *Plan) checkNamedServices() {
 	for _, f := range p.Foreign {
 		o := p.customObjects[f.ID]
 		check := func(field, namespace, name string) {
-			namespace = cmp.Or(namespace, o.namespace)
-			isServiceInNamespace := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
+			namespace = cmp.Or(namespace, o.Namespace)
+			isServiceInNamespace := func(s *untyped.Object) bool { return s.Is(kube.KindService) && s.Namespace == namespace }
 			isOfSystem := namespace == "kube-system" || (namespace == "default" && name == "kubernetes")
 			if name != "" && !isOfSystem && p.byID["Service "+namespace+"/"+name] == nil &&
 				slices.ContainsFunc(p.kept, isServiceInNamespace) &&
-				p.possibleCreator(kube.KindService, namespace, Fields{"name": name}) == "" {
+				p.possibleCreator(kube.KindService, namespace, untyped.Fields{"name": name}) == "" {
 				p.warn(finding.MatchesNothing, o, field, "%s: %s: matches nothing: there is no Service %s/%s", f.ID,
 					field, namespace, name)
 				p.Findings[len(p.Findings)-1].Key = namespace + "/" + name

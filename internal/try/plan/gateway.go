@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 	"towtank/lib/lists"
 )
@@ -18,7 +19,7 @@ import (
 // attachRoute finds the Gateway listeners that serve the Gateway API route o, and records them in r. It returns the
 // host names under which the listeners serve the route. If no listener accepts the route, it returns the route's own
 // host names.
-func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
+func (p *Plan) attachRoute(o *untyped.Object, r *Route) (hosts []string) {
 	var refusals []string
 	wanted := o.Texts("spec", "hostnames")
 	if wanted == nil {
@@ -26,7 +27,7 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	}
 	for i, parent := range o.Maps("spec", "parentRefs") {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
-		key := cmp.Or(parent.Text("namespace"), o.namespace) + "/" + parent.Text("name")
+		key := cmp.Or(parent.Text("namespace"), o.Namespace) + "/" + parent.Text("name")
 		id, gateway := cmp.Or(parent.Text("kind"), "Gateway")+" "+key, p.gatewayOf(o, parent)
 		r.Parents = append(r.Parents, id)
 		if gateway == nil && p.lacksGateway(o, parent) {
@@ -87,18 +88,18 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 
 // gatewayOf returns the Gateway that the argument parent names, or nil if the input has no such Gateway. The argument
 // is an entry in the route's parentRefs.
-func (p *Plan) gatewayOf(route *object, parent Fields) *object {
-	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
-	for _, gateway := range p.ofKind("Gateway", gatewayAPI) {
-		if gateway.name == parent.Text("name") && gateway.namespace == namespace && isGateway(parent) {
+func (p *Plan) gatewayOf(route *untyped.Object, parent untyped.Fields) *untyped.Object {
+	namespace := cmp.Or(parent.Text("namespace"), route.Namespace)
+	for _, gateway := range p.ofKind("Gateway", untyped.GatewayAPI) {
+		if gateway.Name == parent.Text("name") && gateway.Namespace == namespace && isGateway(parent) {
 			return gateway
 		}
 	}
 	return nil
 }
 
-func isGateway(parent Fields) bool {
-	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), gatewayAPI) == gatewayAPI
+func isGateway(parent untyped.Fields) bool {
+	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), untyped.GatewayAPI) == untyped.GatewayAPI
 }
 
 // lacksGateway reports whether a reference to a Gateway that is not in the input is probably a mistake. The argument
@@ -107,10 +108,10 @@ func isGateway(parent Fields) bool {
 // A missing Gateway is normal if another team owns it. So the result is true only if the input has another Gateway with
 // the same namespace or name. It is false if manifests that were not rendered, such as a Helm chart, may create the
 // Gateway.
-func (p *Plan) lacksGateway(route *object, parent Fields) bool {
-	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
-	isNear := func(o *object) bool { return o.namespace == namespace || o.name == parent.Text("name") }
-	return isGateway(parent) && slices.ContainsFunc(p.ofKind("Gateway", gatewayAPI), isNear) &&
+func (p *Plan) lacksGateway(route *untyped.Object, parent untyped.Fields) bool {
+	namespace := cmp.Or(parent.Text("namespace"), route.Namespace)
+	isNear := func(o *untyped.Object) bool { return o.Namespace == namespace || o.Name == parent.Text("name") }
+	return isGateway(parent) && slices.ContainsFunc(p.ofKind("Gateway", untyped.GatewayAPI), isNear) &&
 		p.UnreadIn(namespace, parent.Text("name")) == ""
 }
 
@@ -122,27 +123,27 @@ var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "H
 // listenerAdmits checks whether a listener of the gateway accepts the route, judging by the listener's protocol and
 // allowedRoutes. The answer is policy.Maybe if it depends on the labels of a Namespace that the input lacks. Unless the
 // answer is policy.Yes, the string "why" gives the reason.
-func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
+func (p *Plan) listenerAdmits(gateway *untyped.Object, listener untyped.Fields, route *untyped.Object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
-	listedKinds := fieldOfEach(allowed.Maps("kinds"), "kind")
+	listedKinds := untyped.FieldOfEach(allowed.Maps("kinds"), "kind")
 	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], listedKinds} {
-		if kinds != nil && !slices.Contains(kinds, route.kind) {
+		if kinds != nil && !slices.Contains(kinds, route.Kind) {
 			return "accepts only " + strings.Join(kinds, " and "), policy.No
 		}
 	}
 	switch from := cmp.Or(allowed.Text("namespaces", "from"), "Same"); {
-	case from == "All", from == "Same" && route.namespace == gateway.namespace:
+	case from == "All", from == "Same" && route.Namespace == gateway.Namespace:
 		return "", policy.Yes
 	case from != "Selector":
-		return fmt.Sprintf("accepts no route of namespace %s (allowedRoutes.namespaces.from is %s)", route.namespace,
+		return fmt.Sprintf("accepts no route of namespace %s (allowedRoutes.namespaces.from is %s)", route.Namespace,
 			from), policy.No
 	}
 	selector := allowed.Map("namespaces", "selector")
-	described := p.byID["Namespace "+route.namespace]
-	of := selectorSubject{namespace: route.namespace}
+	described := p.byID["Namespace "+route.Namespace]
+	of := selectorSubject{namespace: route.Namespace}
 	isKnown := true
 	if described != nil {
-		of.namespaceLabels = decodeAs[metav1.ObjectMeta](described.Map("metadata")).Labels
+		of.namespaceLabels = untyped.DecodeAs[metav1.ObjectMeta](described.Map("metadata")).Labels
 	}
 	selects := labelSelector(selector, func(key string) labelReader {
 		if described == nil && key != corev1.LabelMetadataName {
@@ -153,9 +154,9 @@ func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (
 	})
 	switch {
 	case selector == nil || !selects(of):
-		return "does not select namespace " + route.namespace + " (allowedRoutes.namespaces.selector)", policy.No
+		return "does not select namespace " + route.Namespace + " (allowedRoutes.namespaces.selector)", policy.No
 	case !isKnown:
-		return "selects namespaces by their labels, and the input lacks Namespace " + route.namespace, policy.Maybe
+		return "selects namespaces by their labels, and the input lacks Namespace " + route.Namespace, policy.Maybe
 	}
 	return "", policy.Yes
 }

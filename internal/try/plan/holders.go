@@ -12,6 +12,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config/settings"
 	"towtank/agent/serviceip"
+	"towtank/internal/try/plan/untyped"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -25,12 +26,12 @@ func (p *Plan) readHolders() {
 	if p.rollout {
 		return
 	}
-	p.holderStatuses = map[*object]Fields{}
+	p.holderStatuses = map[*untyped.Object]untyped.Fields{}
 	for _, o := range p.kept {
-		var status Fields
-		if o.is(kube.KindEgress) && (o.live || o.liveSpec != nil) {
+		var status untyped.Fields
+		if o.Is(kube.KindEgress) && (o.Live || o.LiveSpec != nil) {
 			status = p.egressHolderStatus(o)
-		} else if o.is(kube.KindService) && o.live {
+		} else if o.Is(kube.KindService) && o.Live {
 			status = p.serviceHolderStatus(o)
 		}
 		if status != nil {
@@ -40,19 +41,19 @@ func (p *Plan) readHolders() {
 }
 
 // egressHolderStatus returns the part of an Egress's status that names the holders of its pool addresses, or nil.
-func (p *Plan) egressHolderStatus(egress *object) Fields {
+func (p *Plan) egressHolderStatus(egress *untyped.Object) untyped.Fields {
 	isFromPool := func(a v1beta1.EgressAddress) bool { return a.Pool != "" }
-	holders := decodeAs[v1beta1.EgressStatus](egress.Map("status")).Holders()
+	holders := untyped.DecodeAs[v1beta1.EgressStatus](egress.Map("status")).Holders()
 	if !slices.ContainsFunc(addressesIn(egress.Map("spec")), isFromPool) || !slices.ContainsFunc(holders, p.hasNode) {
 		return nil
 	}
 	status := withConditions(egress.Map("status"), v1beta1.AddressCondition)
-	status.keepOnly("egressIP", "egressIPs", "egressNode", "conditions")
+	status.KeepOnly("egressIP", "egressIPs", "egressNode", "conditions")
 	return status
 }
 
 // serviceHolderStatus returns the part of a Service's status that has its pool address and the holder, or nil.
-func (p *Plan) serviceHolderStatus(service *object) Fields {
+func (p *Plan) serviceHolderStatus(service *untyped.Object) untyped.Fields {
 	pool := service.Text("metadata", "annotations", serviceip.PoolAnnotation)
 	status := withConditions(service.Map("status"), string(v1beta1.IPAllocated))
 	if p.byID["ExternalIPPool "+pool] == nil || status["conditions"] == nil {
@@ -68,24 +69,24 @@ func (p *Plan) keepServiceStatuses() {
 	}
 	p.ServiceStatuses = map[string]*corev1.ServiceStatus{}
 	for _, o := range p.kept {
-		if !o.is(kube.KindService) || !o.live {
+		if !o.Is(kube.KindService) || !o.Live {
 			continue
 		}
 		pool := o.Text("metadata", "annotations", serviceip.PoolAnnotation)
 		if p.byID["ExternalIPPool "+pool] == nil || (o.Map("status") == nil && !p.Real.IsSet()) {
 			continue
 		}
-		status := decodeAs[corev1.ServiceStatus](o.Map("status"))
+		status := untyped.DecodeAs[corev1.ServiceStatus](o.Map("status"))
 		isFromAntrea := len(status.LoadBalancer.Ingress) > 0 && len(status.Conditions) == 0 // it names no holder
 		if p.Real.IsSet() || !isFromAntrea {
-			p.ServiceStatuses[o.key()] = status
+			p.ServiceStatuses[o.Key()] = status
 		}
 	}
 }
 
 // splitOffUnallocated separates from the list the Egresses and Services for which no controller of the real cluster has
 // allocated an address. The scenario applies them without a controller, which would make addresses up.
-func (p *Plan) splitOffUnallocated(list []*object) (unallocated, others []*object) {
+func (p *Plan) splitOffUnallocated(list []*untyped.Object) (unallocated, others []*untyped.Object) {
 	for _, o := range list {
 		if p.Real.IsSet() && p.realHealth(o).Reason == addresshealth.ReasonNoAddress {
 			unallocated = append(unallocated, o)
@@ -98,22 +99,22 @@ func (p *Plan) splitOffUnallocated(list []*object) (unallocated, others []*objec
 
 // realHealth returns the health of the object's address in the cluster that it comes from. It returns the zero value
 // unless the object is an Egress or a Service whose status was kept.
-func (p *Plan) realHealth(o *object) addresshealth.Health {
-	if eg := p.RealEgresses[o.name]; eg != nil && o.is(kube.KindEgress) {
+func (p *Plan) realHealth(o *untyped.Object) addresshealth.Health {
+	if eg := p.RealEgresses[o.Name]; eg != nil && o.Is(kube.KindEgress) {
 		return addresshealth.Of(eg)
 	}
-	status := p.ServiceStatuses[o.key()]
-	if status == nil || !o.is(kube.KindService) {
+	status := p.ServiceStatuses[o.Key()]
+	if status == nil || !o.Is(kube.KindService) {
 		return addresshealth.Health{}
 	}
-	svc := decodeAs[corev1.Service](o.Fields)
+	svc := untyped.DecodeAs[corev1.Service](o.Fields)
 	svc.Status = *status
 	health, _ := addresshealth.OfService(svc)
 	return health
 }
 
 // withConditions returns a copy of a status with only the true conditions whose type begins with the given prefix.
-func withConditions(status Fields, typePrefix string) Fields {
+func withConditions(status untyped.Fields, typePrefix string) untyped.Fields {
 	var conditions []any
 	for _, c := range status.Maps("conditions") {
 		if strings.HasPrefix(c.Text("type"), typePrefix) && c.Text("status") == "True" {
@@ -149,7 +150,7 @@ func (p *Plan) keepHolders() {
 
 // changesPlacement reports whether the input has a pool or a Node that does not come from a cluster.
 func (p *Plan) changesPlacement() bool {
-	isChange := func(o *object) bool { return o.is(kube.KindExternalIPPool, kube.KindNode) && !o.live }
+	isChange := func(o *untyped.Object) bool { return o.Is(kube.KindExternalIPPool, kube.KindNode) && !o.Live }
 	return slices.ContainsFunc(p.all, isChange)
 }
 
@@ -161,10 +162,10 @@ func (p *Plan) findDownNodes() {
 		return
 	}
 	for _, n := range p.nodes {
-		if n.object == nil || !n.object.live {
+		if n.object == nil || !n.object.Live {
 			continue
 		}
-		if down, isDown := Unreported(n.name, decodeAs[corev1.NodeStatus](n.object.Map("status"))); isDown {
+		if down, isDown := Unreported(n.name, untyped.DecodeAs[corev1.NodeStatus](n.object.Map("status"))); isDown {
 			p.Down = append(p.Down, down)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/try/plan/untyped"
 	"towtank/sim/kube"
 )
 
@@ -14,8 +15,8 @@ import (
 // EgressAddresses has the addresses of Egresses, by the ID of the object.
 type EgressAddresses map[string][]v1beta1.EgressAddress
 
-func addressesIn(egressSpec Fields) []v1beta1.EgressAddress {
-	return decodeAs[v1beta1.EgressSpec](egressSpec).Addresses()
+func addressesIn(egressSpec untyped.Fields) []v1beta1.EgressAddress {
+	return untyped.DecodeAs[v1beta1.EgressSpec](egressSpec).Addresses()
 }
 
 func lacksIP(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
@@ -24,12 +25,12 @@ func lacksIP(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 func (p *Plan) OmittedAddresses(earlier *Plan) EgressAddresses {
 	omitted := EgressAddresses{}
 	for _, o := range p.kept {
-		if !o.is(kube.KindEgress) || !slices.ContainsFunc(addressesIn(o.Map("spec")), lacksIP) {
+		if !o.Is(kube.KindEgress) || !slices.ContainsFunc(addressesIn(o.Map("spec")), lacksIP) {
 			continue
 		}
-		for _, a := range addressesIn(earlier.Objects[o.id()].Map("spec")) {
+		for _, a := range addressesIn(earlier.Objects[o.ID()].Map("spec")) {
 			if a.Pool != "" && a.IP != "" {
-				omitted[o.id()] = append(omitted[o.id()], a)
+				omitted[o.ID()] = append(omitted[o.ID()], a)
 			}
 		}
 	}
@@ -41,11 +42,11 @@ func (p *Plan) OmittedAddresses(earlier *Plan) EgressAddresses {
 func (p *Plan) keepPoolAddresses() {
 	taken := p.requestedAddresses()
 	for _, o := range p.all {
-		if !o.is(kube.KindEgress) || o.live {
+		if !o.Is(kube.KindEgress) || o.Live {
 			continue
 		}
 		spec := o.Map("spec")
-		for _, old := range slices.Concat(addressesIn(o.liveSpec), p.Real.Mode.EarlierAddresses[o.id()]) {
+		for _, old := range slices.Concat(addressesIn(o.LiveSpec), p.Real.Mode.EarlierAddresses[o.ID()]) {
 			ip, err := netip.ParseAddr(old.IP)
 			isMissing := func(a v1beta1.EgressAddress) bool { return lacksIP(a) && a.Pool == old.Pool }
 			i := slices.IndexFunc(addressesIn(spec), isMissing)
@@ -54,7 +55,7 @@ func (p *Plan) keepPoolAddresses() {
 			}
 			taken[ip] = true
 			setEgressIP(spec, i, old.IP)
-			p.assume("%s is updated in place, so it keeps %s, which its manifest omits", o.id(), ip)
+			p.assume("%s is updated in place, so it keeps %s, which its manifest omits", o.ID(), ip)
 		}
 	}
 }
@@ -63,9 +64,9 @@ func (p *Plan) keepPoolAddresses() {
 func (p *Plan) requestedAddresses() map[netip.Addr]bool {
 	var texts []string
 	for _, o := range p.all {
-		if o.is(kube.KindService) {
+		if o.Is(kube.KindService) {
 			texts = append(texts, o.Text("spec", "loadBalancerIP"))
-		} else if o.is(kube.KindEgress) {
+		} else if o.Is(kube.KindEgress) {
 			for _, a := range addressesIn(o.Map("spec")) {
 				texts = append(texts, a.IP)
 			}
@@ -84,7 +85,7 @@ func (p *Plan) poolContains(name string, ip netip.Addr) bool {
 }
 
 // setEgressIP sets the address at index i in the spec of an Egress, in the field that matches its pool or pools.
-func setEgressIP(spec Fields, i int, ip string) {
+func setEgressIP(spec untyped.Fields, i int, ip string) {
 	if len(spec.List("externalIPPools")) == 0 {
 		spec["egressIP"] = ip
 		return

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -24,7 +25,7 @@ func (p *Plan) Where(id, field string) string {
 func (p *Plan) Place(id, field string) (file string, line int) {
 	for _, id := range []string{id, p.InputIDs[id]} {
 		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
-			return o.manifest.File, o.manifest.Line(o.originalField(field))
+			return o.Manifest.File, o.Manifest.Line(originalField(o, field))
 		}
 	}
 	return "", 0
@@ -33,11 +34,11 @@ func (p *Plan) Place(id, field string) (file string, line int) {
 // originalField converts a field path of a simulated object into the matching path of o, the input object from which
 // the simulated object was generated. The paths differ only if o is a CronJob, an AdminNetworkPolicy or a
 // BaselineAdminNetworkPolicy.
-func (o *object) originalField(field string) string {
-	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
+func originalField(o *untyped.Object, field string) string {
+	if o.Is(untyped.KindCronJob) && strings.HasPrefix(field, "spec.template") {
 		return "spec.jobTemplate." + field
 	}
-	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.isAdminPolicy() {
+	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.IsAdminPolicy() {
 		index, _, _ := strings.Cut(rest, ".")
 		return rule + ".ports" + index
 	}
@@ -94,23 +95,23 @@ func (p *Plan) locateError(e kube.InvalidError) error {
 	}
 	o := p.byID[id]
 	if o == nil {
-		i := slices.IndexFunc(p.all, func(o *object) bool {
-			return o.id() == id ||
-				strings.TrimSpace(o.kind) == e.Object ||
+		i := slices.IndexFunc(p.all, func(o *untyped.Object) bool {
+			return o.ID() == id ||
+				strings.TrimSpace(o.Kind) == e.Object ||
 				// The API server's error omits the kind if the object's apiVersion is not served.
-				((o.key() == e.Object || o.name == e.Object) && o.is(simulatedKinds...) &&
-					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
+				((o.Key() == e.Object || o.Name == e.Object) && o.Is(untyped.SimulatedKinds...) &&
+					o.Text("apiVersion") != kube.Kind(o.Kind).APIVersion())
 		})
 		if i < 0 {
 			return &e
 		}
 		o = p.all[i]
 	}
-	e.File, e.Problems = o.manifest.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
+	e.File, e.Problems = o.Manifest.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
 	for i := range e.Problems {
 		problem := &e.Problems[i]
-		problem.Field = o.originalField(problem.Field)
-		problem.Line = o.manifest.Line(problem.Field)
+		problem.Field = originalField(o, problem.Field)
+		problem.Line = o.Manifest.Line(problem.Field)
 	}
 	return &e
 }

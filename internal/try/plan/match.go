@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/internal/try/policy"
 )
 
@@ -48,19 +49,19 @@ func newMatch(host, path, pathType string) Match {
 // matchesOf converts a rule of a Gateway API route into Matches. It returns one Match for each combination of a name in
 // hosts and an entry in the rule's "matches" field. If the rule lacks that field, each host gets one Match that accepts
 // every path.
-func matchesOf(rule Fields, hosts []string) (out []Match) {
+func matchesOf(rule untyped.Fields, hosts []string) (out []Match) {
 	all := rule.Maps("matches")
 	if all == nil {
-		all = []Fields{nil}
+		all = []untyped.Fields{nil}
 	}
 	for _, host := range hosts {
 		for _, fields := range all {
 			m := newMatch(host, fields.Text("path", "value"), fields.Text("path", "type"))
 			rest := maps.Clone(fields)
-			rest.remove("path")
+			rest.Remove("path")
 			if len(rest) > 0 {
 				// An API server fills in this default.
-				text := strings.ReplaceAll(asJSON(rest), `"type":"Exact",`, "")
+				text := strings.ReplaceAll(untyped.AsJSON(rest), `"type":"Exact",`, "")
 				m.Conditions = text[1 : len(text)-1]
 			}
 			out = append(out, m)

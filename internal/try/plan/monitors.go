@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/sim/kube"
 )
 
@@ -40,17 +41,17 @@ func (m Monitor) looksIn(namespace string) bool {
 func (p *Plan) findMonitors() {
 	for _, o := range slices.Concat(p.ofKind("ServiceMonitor", monitoringAPI), p.ofKind("PodMonitor", monitoringAPI)) {
 		spec := o.Map("spec")
-		selector, err := metav1.LabelSelectorAsSelector(decodeAs[metav1.LabelSelector](spec.Map("selector")))
+		selector, err := metav1.LabelSelectorAsSelector(untyped.DecodeAs[metav1.LabelSelector](spec.Map("selector")))
 		if err != nil {
-			p.warn(finding.InputNotRead, o, "spec.selector", "%s: spec.selector: %v", o.id(), err)
+			p.warn(finding.InputNotRead, o, "spec.selector", "%s: spec.selector: %v", o.ID(), err)
 			continue
 		}
-		m := Monitor{ID: o.id(), Namespace: o.namespace, Kind: kube.Kind(strings.TrimSuffix(o.kind, "Monitor")),
+		m := Monitor{ID: o.ID(), Namespace: o.Namespace, Kind: kube.Kind(strings.TrimSuffix(o.Kind, "Monitor")),
 			Selector: selector, namespaces: spec.Texts("namespaceSelector", "matchNames")}
 		if spec.Map("namespaceSelector")["any"] == true {
 			m.namespaces = nil
 		} else if m.namespaces == nil {
-			m.namespaces = []string{o.namespace}
+			m.namespaces = []string{o.Namespace}
 		}
 		for _, endpoint := range slices.Concat(spec.Maps("endpoints"), spec.Maps("podMetricsEndpoints")) {
 			m.Ports = append(m.Ports, endpoint.Text("port"))
@@ -61,8 +62,8 @@ func (p *Plan) findMonitors() {
 		matchLabels := spec.Map("selector", "matchLabels")
 		// Another namespace counts only if the input has workloads in it.
 		isElsewhere := m.namespaces == nil || slices.ContainsFunc(m.namespaces, func(namespace string) bool {
-			runsThere := func(w *object) bool { return w.namespace == namespace && w.pod() != nil }
-			return (namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere)) ||
+			runsThere := func(w *untyped.Object) bool { return w.Namespace == namespace && w.Pod() != nil }
+			return (namespace != o.Namespace && !slices.ContainsFunc(p.kept, runsThere)) ||
 				p.possibleCreator(m.Kind, namespace, matchLabels) != ""
 		})
 		isSelected := func(w *Workload) bool { return m.Selects(kube.KindPod, w.Namespace, w.Pod.Labels) }

@@ -12,15 +12,16 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/sim/kube"
 )
 
 // node is a node of the planned cluster.
 type node struct {
 	name   string
-	object *object    // nil if the input has no Node object for it
-	labels labels.Set // the labels assumed for a node without an object
-	pods   []*object  // the Pods whose nodeName is this node
+	object *untyped.Object   // nil if the input has no Node object for it
+	labels labels.Set        // the labels assumed for a node without an object
+	pods   []*untyped.Object // the Pods whose nodeName is this node
 	// addresses and podCIDRs are indexed by IP family.
 	addresses [2]netip.Addr
 	podCIDRs  [2]netip.Prefix
@@ -43,25 +44,25 @@ func (p *Plan) findNodes() {
 		}
 		return byName[name]
 	}
-	var unplaced []*object
+	var unplaced []*untyped.Object
 	for _, o := range p.kept {
 		field := "spec.nodeName"
-		name := o.pod().Text("spec", "nodeName")
-		if o.is(kube.KindNode) {
+		name := o.Pod().Text("spec", "nodeName")
+		if o.Is(kube.KindNode) {
 			field = "metadata.name"
-			name = o.name
-		} else if !o.is(kube.KindPod) {
+			name = o.Name
+		} else if !o.Is(kube.KindPod) {
 			field = "spec.template." + field
 		}
 		switch {
-		case name == "" && o.pod() != nil && o.pod().List("spec", "schedulingGates") == nil:
+		case name == "" && o.Pod() != nil && o.Pod().List("spec", "schedulingGates") == nil:
 			unplaced = append(unplaced, o)
-		case name == "" && !o.is(kube.KindNode):
+		case name == "" && !o.Is(kube.KindNode):
 		case len(validation.IsDNS1123Subdomain(name)) > 0:
 			p.refuse(o, field, "found %q, allowed: the name of a node, of lower case letters, digits, - and .", name)
-		case o.is(kube.KindNode):
+		case o.Is(kube.KindNode):
 			add(name).object = o
-		case o.is(kube.KindPod):
+		case o.Is(kube.KindPod):
 			add(name).pods = append(add(name).pods, o)
 		default:
 			add(name)
@@ -77,13 +78,13 @@ func (p *Plan) findNodes() {
 			return add(name)
 		})
 	}
-	switch file := p.all[0].manifest.File; {
+	switch file := p.all[0].Manifest.File; {
 	case len(p.nodes) > MaxNodes:
 		p.errs = append(p.errs, fmt.Errorf("%s: found %d nodes, allowed: %d", file, len(p.nodes), MaxNodes))
 	default:
 		pods := p.podCount
 		for _, o := range unplaced {
-			if o.is(kube.KindDaemonSet) {
+			if o.Is(kube.KindDaemonSet) {
 				pods += len(p.nodes) - 1
 			}
 		}
@@ -103,7 +104,7 @@ func (p *Plan) hasNodeObjects() bool {
 //
 // The callback addNode returns the node with a given name, and creates the node if necessary. If the name is empty, the
 // callback creates a node with a new name.
-func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node) {
+func (p *Plan) generateNodes(unplaced []*untyped.Object, addNode func(name string) *node) {
 	// need sums up the Pods that require one set of node labels. maxSpread and totalSpread are the largest and the
 	// total replica count of the workloads whose Pods must be on different nodes.
 	type need struct {
@@ -113,19 +114,19 @@ func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node
 	needs := map[string]*need{"": {}}
 	topology := map[string]bool{}
 	for _, o := range unplaced {
-		spec := o.pod().Map("spec")
+		spec := o.Pod().Map("spec")
 		nodeLabels := requiredNodeLabels(spec)
 		if needs[nodeLabels.String()] == nil {
 			needs[nodeLabels.String()] = &need{labels: nodeLabels}
 		}
 		n := needs[nodeLabels.String()]
-		n.pods += o.replicas()
+		n.pods += o.Replicas()
 		spreadTerms := spec.Maps("affinity", "podAntiAffinity", requiredAffinity)
 		if p.rollout {
 			spreadTerms = append(spreadTerms, hardSpreadConstraints(spec)...)
 		}
 		if len(spreadTerms) > 0 || usesHostPorts(spec) {
-			n.maxSpread, n.totalSpread = max(n.maxSpread, o.replicas()), n.totalSpread+o.replicas()
+			n.maxSpread, n.totalSpread = max(n.maxSpread, o.Replicas()), n.totalSpread+o.Replicas()
 		}
 		for _, term := range append(spreadTerms, spec.Maps("affinity", "podAffinity", requiredAffinity)...) {
 			if key := term.Text("topologyKey"); key != corev1.LabelHostname &&
@@ -180,10 +181,10 @@ func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node
 
 const requiredAffinity = "requiredDuringSchedulingIgnoredDuringExecution"
 
-func usesHostPorts(spec Fields) bool {
-	return slices.ContainsFunc(spec.Maps("containers"), func(c Fields) bool {
+func usesHostPorts(spec untyped.Fields) bool {
+	return slices.ContainsFunc(spec.Maps("containers"), func(c untyped.Fields) bool {
 		return slices.ContainsFunc(c.Maps("ports"),
-			func(p Fields) bool { return p.Number("hostPort") > 0 || spec["hostNetwork"] == true })
+			func(p untyped.Fields) bool { return p.Number("hostPort") > 0 || spec["hostNetwork"] == true })
 	})
 }
 
@@ -196,7 +197,7 @@ var defaultNodeLabels = labels.Set{
 // requiredNodeLabels returns the labels that a generated node gets for the nodeSelector and required node affinity of a
 // Pod spec. It returns only labels whose key has a prefix, such as topology.kubernetes.io/zone, because Kubernetes or
 // the cloud provider sets those. Other labels are not assumed, because an administrator may forget to set them.
-func requiredNodeLabels(spec Fields) labels.Set {
+func requiredNodeLabels(spec untyped.Fields) labels.Set {
 	require := func(set labels.Set, key string, values ...string) {
 		if len(values) == 0 || !strings.Contains(key, "/") {
 			return
@@ -239,11 +240,11 @@ func requiredNodeLabels(spec Fields) labels.Set {
 func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {
-		o = &object{kind: string(kube.KindNode), name: n.name, Fields: Fields{"apiVersion": "v1", "kind": "Node"}}
+		o = &untyped.Object{Kind: string(kube.KindNode), Name: n.name, Fields: untyped.Fields{"apiVersion": "v1", "kind": "Node"}}
 		p.kept = append(p.kept, o)
-		o.ensureMap("metadata")
+		o.EnsureMap("metadata")
 		for key, value := range n.labels {
-			o.ensureMap("metadata", "labels")[key] = value
+			o.EnsureMap("metadata", "labels")[key] = value
 		}
 	}
 	var addresses, networks, conditions []any
@@ -259,12 +260,12 @@ func (p *Plan) writeNodeObject(n *node) {
 		}
 	}
 	for _, c := range o.Maps("status", "conditions") {
-		c.keepOnly("type", "status")
+		c.KeepOnly("type", "status")
 		if c.Text("type") == "Ready" {
 			conditions = append(conditions, map[string]any(c))
 		}
 	}
-	o.ensureMap("spec").remove("podCIDR", "providerID", "externalID", "configSource")
+	o.EnsureMap("spec").Remove("podCIDR", "providerID", "externalID", "configSource")
 	o.Map("spec")["podCIDRs"] = networks
 	o.Fields["status"] = map[string]any{"addresses": addresses}
 	if conditions != nil {

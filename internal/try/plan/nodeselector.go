@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/try/plan/untyped"
 )
 
 // nodeSelector holds the requirements of an ExternalIPPool's spec.nodeSelector.
@@ -13,8 +15,8 @@ type nodeSelector []labels.Requirement
 
 // nodeSelectorOf parses the nodeSelector of a pool. The result is empty for an invalid selector, which the simulated
 // cluster reports later.
-func nodeSelectorOf(pool Fields) nodeSelector {
-	selector, err := metav1.LabelSelectorAsSelector(decodeAs[metav1.LabelSelector](pool.Map("spec", "nodeSelector")))
+func nodeSelectorOf(pool untyped.Fields) nodeSelector {
+	selector, err := metav1.LabelSelectorAsSelector(untyped.DecodeAs[metav1.LabelSelector](pool.Map("spec", "nodeSelector")))
 	if err != nil {
 		return nil
 	}

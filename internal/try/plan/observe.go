@@ -12,6 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"towtank/internal/try/plan/needs"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/sim/kube"
 )
@@ -21,21 +24,22 @@ import (
 // overwrite or remove the fields that it reads.
 func (p *Plan) observe() {
 	p.findAPIServer()
-	p.findNeeds()
+	canBlockHosts := p.HasPolicies() || p.Foreign != nil
+	p.Found = needs.Find(p.kept, p.byID, canBlockHosts)
 	p.findMonitors()
 	p.findServedNames()
 	p.readSettings()
-	p.RunsCilium = slices.ContainsFunc(p.all, func(o *object) bool {
-		return o.group() == ciliumAPI || o.pod().Text("metadata", "labels", "k8s-app") == "cilium"
+	p.RunsCilium = slices.ContainsFunc(p.all, func(o *untyped.Object) bool {
+		return o.Group() == ciliumAPI || o.Pod().Text("metadata", "labels", "k8s-app") == "cilium"
 	})
-	p.RunsTowtank = p.Real.IsSet() || slices.ContainsFunc(p.all, func(o *object) bool {
-		return o.group() == antreaAPI || strings.Contains(o.name, agentName)
+	p.RunsTowtank = p.Real.IsSet() || slices.ContainsFunc(p.all, func(o *untyped.Object) bool {
+		return o.Group() == antreaAPI || strings.Contains(o.Name, untyped.AgentName)
 	})
 	p.translateForeignPolicies()
 	p.checkNamedServices()
 	bound := p.boundAccounts()
 	for _, o := range p.kept {
-		spec := o.pod().Map("spec")
+		spec := o.Pod().Map("spec")
 		if spec == nil {
 			continue
 		}
@@ -43,11 +47,11 @@ func (p *Plan) observe() {
 		p.observeDNS(o, spec)
 		account := cmp.Or(spec.Text("serviceAccountName"), spec.Text("serviceAccount"), "default")
 		w := p.workloadOf(o)
-		w.HasRoleBinding = bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false
+		w.HasRoleBinding = bound[o.Namespace+"/"+account] && spec["automountServiceAccountToken"] != false
 		w.HasFixedNode = spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != ""
-		if o.is(kube.KindPod) {
+		if o.Is(kube.KindPod) {
 			w.Addresses = distinctAddresses(append([]string{o.Text("status", "podIP")},
-				fieldOfEach(o.Maps("status", "podIPs"), "ip")...))
+				untyped.FieldOfEach(o.Maps("status", "podIPs"), "ip")...))
 		}
 	}
 	p.observeNodes()
@@ -57,12 +61,12 @@ func (p *Plan) observe() {
 func (p *Plan) boundAccounts() map[string]bool {
 	out := map[string]bool{}
 	for _, o := range p.all {
-		if o.group() != "rbac.authorization.k8s.io" {
+		if o.Group() != "rbac.authorization.k8s.io" {
 			continue
 		}
 		for _, s := range o.Maps("subjects") {
 			if s.Text("kind") == "ServiceAccount" {
-				out[cmp.Or(s.Text("namespace"), o.namespace)+"/"+s.Text("name")] = true
+				out[cmp.Or(s.Text("namespace"), o.Namespace)+"/"+s.Text("name")] = true
 			}
 		}
 	}
@@ -72,10 +76,10 @@ func (p *Plan) boundAccounts() map[string]bool {
 // observeWorkload records facts about the Pod or workload o, whose Pod spec is given. The facts are the ports of probes
 // and lifecycle hooks, a Pod's creation time, and the controller's selector. The commands "towtank try --seen" and
 // "towtank suggest" need them.
-func (p *Plan) observeWorkload(o *object, spec Fields) {
+func (p *Plan) observeWorkload(o *untyped.Object, spec untyped.Fields) {
 	w := p.workloadOf(o)
 	for _, c := range slices.Concat(spec.Maps("containers"), spec.Maps("initContainers")) {
-		for _, action := range []Fields{c.Map("readinessProbe"), c.Map("livenessProbe"), c.Map("startupProbe"),
+		for _, action := range []untyped.Fields{c.Map("readinessProbe"), c.Map("livenessProbe"), c.Map("startupProbe"),
 			c.Map("lifecycle", "postStart"), c.Map("lifecycle", "preStop")} {
 			for _, how := range []string{"httpGet", "tcpSocket", "grpc"} {
 				port := action.Number(how, "port")
@@ -91,8 +95,8 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 			}
 		}
 	}
-	owners := []string{cmp.Or(p.InputIDs[o.id()], o.id())}
-	if o.is(kube.KindPod) {
+	owners := []string{cmp.Or(p.InputIDs[o.ID()], o.ID())}
+	if o.Is(kube.KindPod) {
 		owners = p.ownersOf(o)
 		if created, err := time.Parse(time.RFC3339, o.Text("metadata", "creationTimestamp")); err == nil {
 			w.Started = created
@@ -109,7 +113,7 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 // dnsConfig if dnsPolicy is None, and is nil for any other policy. The flag bypassesClusterDNS is true if the Pod does
 // not use the cluster's DNS by default: with dnsPolicy None or Default, or with hostNetwork unless dnsPolicy is
 // ClusterFirstWithHostNet.
-func podResolvers(spec Fields) (servers []netip.Addr, bypassesClusterDNS bool) {
+func podResolvers(spec untyped.Fields) (servers []netip.Addr, bypassesClusterDNS bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:
 		return parseAddrs(spec.Texts("dnsConfig", "nameservers")...), true
@@ -134,7 +138,7 @@ func distinctAddresses(texts []string) (out []netip.Addr) {
 func (p *Plan) observeNodes() {
 	complete := true
 	for _, n := range p.nodes {
-		var given Fields
+		var given untyped.Fields
 		if n.object != nil {
 			given = n.object.Fields
 		}
@@ -148,7 +152,7 @@ func (p *Plan) observeNodes() {
 		}
 		for _, pod := range n.pods {
 			addresses = append(addresses, pod.Text("status", "hostIP"))
-			addresses = append(addresses, fieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
+			addresses = append(addresses, untyped.FieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
 		}
 		if found := distinctAddresses(addresses); found != nil {
 			p.NodeAddresses[n.name] = found
@@ -169,7 +173,7 @@ func (p *Plan) observeNodes() {
 }
 
 func (p *Plan) findAPIServer() {
-	add := func(addresses []string, ports []Fields) {
+	add := func(addresses []string, ports []untyped.Fields) {
 		for _, port := range ports {
 			if number := port.Number("port"); number >= 1 && number <= 65535 {
 				for _, a := range parseAddrs(addresses...) {
@@ -181,14 +185,14 @@ func (p *Plan) findAPIServer() {
 	}
 	for _, o := range p.all {
 		switch {
-		case o.namespace != "default":
-		case o.is(kube.KindService) && o.name == "kubernetes":
+		case o.Namespace != "default":
+		case o.Is(kube.KindService) && o.Name == "kubernetes":
 			p.APIServerIPs = clusterIPs(o)
-		case o.is(kube.KindEndpoints) && o.name == "kubernetes":
+		case o.Is(kube.KindEndpoints) && o.Name == "kubernetes":
 			for _, subset := range o.Maps("subsets") {
-				add(fieldOfEach(subset.Maps("addresses"), "ip"), subset.Maps("ports"))
+				add(untyped.FieldOfEach(subset.Maps("addresses"), "ip"), subset.Maps("ports"))
 			}
-		case o.is(kube.KindEndpointSlice) && o.Text("metadata", "labels", discoveryv1.LabelServiceName) == "kubernetes":
+		case o.Is(kube.KindEndpointSlice) && o.Text("metadata", "labels", discoveryv1.LabelServiceName) == "kubernetes":
 			var addresses []string
 			for _, e := range o.Maps("endpoints") {
 				addresses = append(addresses, e.Texts("addresses")...)
@@ -203,60 +207,48 @@ func (p *Plan) findAPIServer() {
 
 // findAPIServerBackends records the Services that the object o makes the API server call, and reports whether there are
 // any. Such an object is a webhook configuration, an APIService, or a CRD with a conversion webhook.
-func (p *Plan) findAPIServerBackends(o *object) bool {
+func (p *Plan) findAPIServerBackends(o *untyped.Object) bool {
 	before := len(p.APIServerBackends)
-	call := func(field string, service Fields) {
+	call := func(field string, service untyped.Fields) {
 		if service.Text("name") == "" {
 			return
 		}
 		p.APIServerBackends = append(p.APIServerBackends, Backend{
-			ObjectID: o.id(), Field: field, Namespace: cmp.Or(service.Text("namespace"), "default"),
+			ObjectID: o.ID(), Field: field, Namespace: cmp.Or(service.Text("namespace"), "default"),
 			Service: service.Text("name"), Port: cmp.Or(service.Number("port"), 443),
 		})
 	}
-	var kept Fields // without certificates and schemas, which are large and change no connection
+	var kept untyped.Fields // without certificates and schemas, which are large and change no connection
 	switch {
-	case o.is("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"):
+	case o.Is("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"):
 		var hooks []any
 		for i, hook := range o.Maps("webhooks") {
 			call(fmt.Sprintf("webhooks[%d].clientConfig.service", i), hook.Map("clientConfig", "service"))
-			hook.Map("clientConfig").keepOnly("service")
+			hook.Map("clientConfig").KeepOnly("service")
 			hooks = append(hooks, map[string]any(hook))
 		}
-		kept = Fields{"webhooks": hooks}
-	case o.is("APIService"):
+		kept = untyped.Fields{"webhooks": hooks}
+	case o.Is("APIService"):
 		call("spec.service", o.Map("spec", "service"))
-		o.Map("spec").remove("caBundle")
-		kept = Fields{"spec": o.Fields["spec"]}
-	case o.is("CustomResourceDefinition") && o.Text("spec", "conversion", "strategy") == "Webhook":
+		o.Map("spec").Remove("caBundle")
+		kept = untyped.Fields{"spec": o.Fields["spec"]}
+	case o.Is("CustomResourceDefinition") && o.Text("spec", "conversion", "strategy") == "Webhook":
 		config := o.Map("spec", "conversion", "webhook", "clientConfig")
 		call("spec.conversion.webhook.clientConfig.service", config.Map("service"))
-		config.keepOnly("service")
-		o.Map("spec").keepOnly("conversion")
-		kept = Fields{"spec": o.Fields["spec"]}
+		config.KeepOnly("service")
+		o.Map("spec").KeepOnly("conversion")
+		kept = untyped.Fields{"spec": o.Fields["spec"]}
 	}
 	if len(p.APIServerBackends) > before {
-		p.Objects[o.id()] = kept
+		p.Objects[o.ID()] = kept
 	}
 	return len(p.APIServerBackends) > before
-}
-
-// renderHints lists the kinds that only refer to other manifests, such as HelmRelease. The key is the kind, a space and
-// the API group. The value is advice for the user on how to render those manifests.
-var renderHints = map[string]string{
-	"HelmRelease helm.toolkit.fluxcd.io":        "render its chart with helm template",
-	"HelmChart helm.cattle.io":                  "render its chart with helm template",
-	"Release helm.crossplane.io":                "render its chart with helm template",
-	"Kustomization kustomize.toolkit.fluxcd.io": "render it with flux build kustomization, or pass its spec.path",
-	"Application argoproj.io":                   "render it with argocd app manifests, or pass its spec.source.path",
-	"ApplicationSet argoproj.io":                "render each of its Applications with argocd app manifests",
-	"Template template.openshift.io":            "render it with oc process",
 }
 
 // HasPolicies reports whether the simulated cluster has a NetworkPolicy or a ClusterNetworkPolicy.
 func (p *Plan) HasPolicies() bool {
 	return slices.ContainsFunc(p.kept,
-		func(o *object) bool { return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })
+		func(o *untyped.Object) bool { return o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })
 }
 
 // Namespaces returns the sorted names of the namespaces that have a Namespace object, a workload or a Service in the
@@ -264,10 +256,10 @@ func (p *Plan) HasPolicies() bool {
 func (p *Plan) Namespaces() []string {
 	has := map[string]bool{}
 	for _, o := range p.all {
-		if o.is(kube.KindNamespace) {
-			has[o.name] = true
-		} else if o.pod() != nil || o.is(kube.KindService) {
-			has[o.namespace] = true
+		if o.Is(kube.KindNamespace) {
+			has[o.Name] = true
+		} else if o.Pod() != nil || o.Is(kube.KindService) {
+			has[o.Namespace] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(has))
@@ -277,25 +269,25 @@ func (p *Plan) Namespaces() []string {
 // object has a uid, a resourceVersion or a creationTimestamp.
 func (p *Plan) IsFromCluster(id string) bool {
 	o := cmp.Or(p.byID[id], p.customObjects[id])
-	return o != nil && o.live
+	return o != nil && o.Live
 }
 
 // CheckTestable returns an error if the input yields no Pod and no Service, so that there is nothing to test. The error
 // lists the kinds that were found, and explains what to render first.
 func (p *Plan) CheckTestable() error {
-	if p.podCount > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
+	if p.podCount > 0 || slices.ContainsFunc(p.kept, func(o *untyped.Object) bool { return o.Is(kube.KindService) }) {
 		return nil
 	}
 	counts := map[string]int{}
 	advice := map[string]string{}
 	for _, o := range p.all {
-		counts[o.kind]++
-		if how := renderHints[o.kind+" "+o.group()]; how != "" && advice[o.kind] == "" {
-			if failure := p.Real.Referred[o.id()]; failure != nil {
+		counts[o.Kind]++
+		if how := unchecked.RenderHints[o.Kind+" "+o.Group()]; how != "" && advice[o.Kind] == "" {
+			if failure := p.Real.Referred[o.ID()]; failure != nil {
 				how = failure.Error()
 			}
-			text := fmt.Sprintf("%s:%d: %s: %s", o.manifest.File, o.manifest.Line(""), o.id(), how)
-			advice[o.kind] = escape.Line(text)
+			text := fmt.Sprintf("%s:%d: %s: %s", o.Manifest.File, o.Manifest.Line(""), o.ID(), how)
+			advice[o.Kind] = escape.Line(text)
 		}
 	}
 	var found, lines []string

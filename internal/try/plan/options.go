@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config/settings"
+	"towtank/internal/try/plan/untyped"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -60,9 +61,9 @@ func (p *Plan) reportUnsimulated(s *settings.Setting, value any, assumption stri
 
 // knowsNodeAddresses reports whether the input has a Node with an InternalIP.
 func (p *Plan) knowsNodeAddresses() bool {
-	isInternal := func(address Fields) bool { return address.Text("type") == string(corev1.NodeInternalIP) }
-	return slices.ContainsFunc(p.kept, func(o *object) bool {
-		return o.is(kube.KindNode) && slices.ContainsFunc(o.Maps("status", "addresses"), isInternal)
+	isInternal := func(address untyped.Fields) bool { return address.Text("type") == string(corev1.NodeInternalIP) }
+	return slices.ContainsFunc(p.kept, func(o *untyped.Object) bool {
+		return o.Is(kube.KindNode) && slices.ContainsFunc(o.Maps("status", "addresses"), isInternal)
 	})
 }
 

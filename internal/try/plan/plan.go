@@ -33,6 +33,8 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -57,12 +59,12 @@ type Plan struct {
 	// Findings are the warnings about the input.
 	Findings []finding.Finding
 	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
-	Unchecked []Unchecked
+	Unchecked []unchecked.Part
 	// Ignored maps an object's ID to the checks that its IgnoreAnnotation turns off.
 	Ignored map[string][]string
 
 	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
-	Objects map[string]Fields
+	Objects map[string]untyped.Fields
 	// RealEgresses has the spec and the status of the Egresses that come from a cluster, by name.
 	RealEgresses map[string]*v1beta1.Egress
 	// ServiceStatuses has the statuses of the Services that come from a cluster and use a pool, by namespace/name.
@@ -80,7 +82,7 @@ type Plan struct {
 	// Routes describes each Ingress and Gateway API route that has a Service as a backend, by ID.
 	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
-	Budgets []Fields
+	Budgets []untyped.Fields
 	// SwitchesIgnorePolicies is set if the cluster enforces policies but was built with switches that ignore them, so
 	// that verdicts come only from evaluating the policies. Large clusters are built this way, because the agents' work
 	// grows with the product of rules and Pods.
@@ -92,17 +94,17 @@ type Plan struct {
 
 	// all holds the objects of the input, in order. byID indexes them; if a kind is not a built-in one, the key is the
 	// ID, a space and the API group.
-	all    []*object
-	byID   map[string]*object
-	byKind map[string][]*object // see ofKind
+	all    []*untyped.Object
+	byID   map[string]*untyped.Object
+	byKind map[string][]*untyped.Object // see ofKind
 	// workloads indexes each Workload both by its ID in the input and by its ID in the simulated cluster.
 	workloads map[string]*Workload
 	// customObjects holds the objects whose kinds the simulated API server does not know, by their IDs in the Plan.
-	customObjects map[string]*object
+	customObjects map[string]*untyped.Object
 	// parentGateways is the set of Gateways that some route names as a parent.
-	parentGateways map[*object]bool
+	parentGateways map[*untyped.Object]bool
 	// kept holds the objects that go into the simulated cluster.
-	kept []*object
+	kept []*untyped.Object
 	// omittedCounts counts the omitted objects, by their kind or another description.
 	omittedCounts map[string]int
 	nodes         []*node
@@ -112,10 +114,10 @@ type Plan struct {
 	// staticAddresses are the scenario steps that add static Egress IPs to nodes.
 	staticAddresses []lang.HostAddress
 	// holderStatuses has, for an Egress or a Service from a cluster, the part of its status that names its holder.
-	holderStatuses map[*object]Fields
+	holderStatuses map[*untyped.Object]untyped.Fields
 	// operatorResources are custom resources whose Pods an operator creates. unreadReferences are objects, such as
 	// HelmReleases, that refer to manifests which the input lacks.
-	operatorResources, unreadReferences []*object
+	operatorResources, unreadReferences []*untyped.Object
 	// podStateSteps are the scenario steps that restore the state of live Pods: not ready, terminating or not
 	// started.
 	podStateSteps  []lang.Step
@@ -163,9 +165,9 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 	p := &Plan{
 		rollout: rollout,
 		Real:    real, Ignored: map[string][]string{},
-		Objects: map[string]Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
-		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*object]bool{},
-		byID: map[string]*object{}, customObjects: map[string]*object{}, omittedCounts: map[string]int{},
+		Objects: map[string]untyped.Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
+		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*untyped.Object]bool{},
+		byID: map[string]*untyped.Object{}, customObjects: map[string]*untyped.Object{}, omittedCounts: map[string]int{},
 		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
 	for _, text := range real.Warnings {
@@ -229,12 +231,12 @@ func (p *Plan) Ignores(id, check string) bool {
 // warn adds a finding with a formatted message to p.Findings. The argument check is the ID of the check that reports
 // it, such as finding.DuplicateObject. The argument field is the path in the object o to which the finding points. If o
 // is nil, the finding has no position.
-func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
+func (p *Plan) warn(check string, o *untyped.Object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: escape.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
-		f.Object = cmp.Or(p.InputIDs[o.id()], o.id())
-		f.File = o.manifest.File
-		f.Line = o.manifest.Line(field)
+		f.Object = cmp.Or(p.InputIDs[o.ID()], o.ID())
+		f.File = o.Manifest.File
+		f.Line = o.Manifest.Line(field)
 	}
 	p.Findings = append(p.Findings, f)
 }
@@ -248,9 +250,9 @@ func (p *Plan) IsAPIServer(a lang.Address) bool {
 
 // refuse records a validation error with a formatted message, which makes planning fail. The argument field is the path
 // of the invalid field in the object o.
-func (p *Plan) refuse(o *object, field, format string, a ...any) {
-	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
-	err := &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}}
+func (p *Plan) refuse(o *untyped.Object, field, format string, a ...any) {
+	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.Manifest.Line(field)}
+	err := &kube.InvalidError{File: o.Manifest.File, Object: o.ID(), Problems: []kube.Problem{problem}}
 	p.errs = append(p.errs, err)
 }
 

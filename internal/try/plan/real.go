@@ -10,6 +10,7 @@ import (
 	"towtank/agent/pods/podinterface"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -52,7 +53,7 @@ type Real struct {
 	// Incomplete has the namespaces for which a part of the input could not be rendered. "" stands for all.
 	Incomplete []string
 	// NamespaceLabels has extra labels for each namespace. A label with the same key in the Namespace's manifest wins.
-	NamespaceLabels map[string]Fields
+	NamespaceLabels map[string]untyped.Fields
 	// NotEnforcing lists the nodes whose agents do not enforce policies, in a cluster where other agents do.
 	NotEnforcing []string
 	Mode
@@ -117,7 +118,7 @@ func (d DetachedPod) String() string {
 func (p *Plan) detachSteps() (steps []lang.Step) {
 	for _, d := range p.Real.Detached {
 		pod := p.byID["Pod "+d.Pod.String()]
-		if pod != nil && pod.live && pod.Text("spec", "nodeName") == d.Node && slices.Contains(p.kept, pod) {
+		if pod != nil && pod.Live && pod.Text("spec", "nodeName") == d.Node && slices.Contains(p.kept, pod) {
 			steps = append(steps, lang.CNI{Op: "del", ID: "-", Pod: d.Pod, Node: lang.NodeRef{Name: d.Node}})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -40,23 +41,23 @@ func (p *Plan) filterForRollout() {
 		p.scaleToMinimum(o)
 		p.recordRolloutAssumptions(o)
 	}
-	p.all = slices.DeleteFunc(p.all, func(o *object) bool {
+	p.all = slices.DeleteFunc(p.all, func(o *untyped.Object) bool {
 		switch {
-		case o.is("PodDisruptionBudget"):
+		case o.Is("PodDisruptionBudget"):
 			if version := o.Text("apiVersion"); version != "policy/v1" {
 				p.refuse(o, "apiVersion", "found %q, allowed: policy/v1", version)
 			}
-			o.ensureMap("metadata")["namespace"] = o.namespace
+			o.EnsureMap("metadata")["namespace"] = o.Namespace
 			p.Budgets = append(p.Budgets, o.Fields)
 			return true
-		case o.is(kube.KindPod):
+		case o.Is(kube.KindPod):
 			recreated := slices.ContainsFunc(p.ownersOf(o), func(id string) bool {
-				return p.byID[id] != nil && p.byID[id].template() != nil
+				return p.byID[id] != nil && p.byID[id].Template() != nil
 			})
 			return recreated || o.Text("metadata", "annotations", "helm.sh/hook") != ""
 		}
-		return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress, kindJob, kindCronJob) ||
-			o.isAdminPolicy()
+		return o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress, untyped.KindJob, untyped.KindCronJob) ||
+			o.IsAdminPolicy()
 	})
 	if len(p.all) == 0 {
 		p.errs = append(p.errs, errors.New("found no workload and no Service, so there is no rollout to try"))
@@ -65,13 +66,13 @@ func (p *Plan) filterForRollout() {
 
 // scaleTarget returns the workload that the autoscaler o scales, and the autoscaler's minimum number of replicas. The
 // workload is nil if the input lacks it, or if o is neither a HorizontalPodAutoscaler nor a KEDA ScaledObject.
-func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
+func (p *Plan) scaleTarget(o *untyped.Object) (w *untyped.Object, fewest int) {
 	target := o.Map("spec", "scaleTargetRef")
-	w = p.byID[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
+	w = p.byID[cmp.Or(target.Text("kind"), "Deployment")+" "+o.Namespace+"/"+target.Text("name")]
 	switch {
-	case o.kind == "ScaledObject" && o.group() == "keda.sh":
+	case o.Kind == "ScaledObject" && o.Group() == "keda.sh":
 		return w, o.Number("spec", "minReplicaCount")
-	case !o.is("HorizontalPodAutoscaler"):
+	case !o.Is("HorizontalPodAutoscaler"):
 		return nil, 0
 	case o.Map("spec")["minReplicas"] == nil:
 		return w, 1
@@ -86,9 +87,9 @@ func (p *Plan) scaleUpFromZero() {
 	for _, o := range p.all {
 		w, fewest := p.scaleTarget(o)
 		isPaused := o.Text("metadata", "annotations", "autoscaling.keda.sh/paused-replicas") == "0"
-		if w != nil && w.replicas() == 0 && !isPaused && (fewest == 0 || o.kind == "ScaledObject") {
-			w.ensureMap("spec")["replicas"] = float64(max(1, fewest))
-			p.assume("%s has scaled %s up from 0", o.id(), w.id())
+		if w != nil && w.Replicas() == 0 && !isPaused && (fewest == 0 || o.Kind == "ScaledObject") {
+			w.EnsureMap("spec")["replicas"] = float64(max(1, fewest))
+			p.assume("%s has scaled %s up from 0", o.ID(), w.ID())
 		}
 	}
 }
@@ -99,30 +100,30 @@ type Minimum struct{ Object, Field string }
 
 // scaleToMinimum scales the target workload of the autoscaler o to the autoscaler's minimum, but to at least one
 // replica. It does nothing if o is not an autoscaler, or if the input lacks the workload.
-func (p *Plan) scaleToMinimum(o *object) {
+func (p *Plan) scaleToMinimum(o *untyped.Object) {
 	w, fewest := p.scaleTarget(o)
 	if w == nil {
 		return
 	}
 	fewest = max(1, fewest)
-	w.ensureMap("spec")["replicas"] = float64(fewest)
-	p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicas"}
-	if o.kind == "ScaledObject" {
-		p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicaCount"}
+	w.EnsureMap("spec")["replicas"] = float64(fewest)
+	p.workloadOf(w).Autoscaler = Minimum{o.ID(), "spec.minReplicas"}
+	if o.Kind == "ScaledObject" {
+		p.workloadOf(w).Autoscaler = Minimum{o.ID(), "spec.minReplicaCount"}
 	}
-	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
+	p.assume("%s has the fewest replicas that %s allows: %d", w.ID(), o.ID(), fewest)
 }
 
 // recordRolloutAssumptions adds notes to p.Assumptions about features of the workload o that affect a real rollout but
 // are not simulated, such as readiness gates. It also sets Workload.Exclusive if the Pods use a PersistentVolumeClaim
 // that only one node can mount.
-func (p *Plan) recordRolloutAssumptions(o *object) {
-	pod := o.template().Map("spec")
+func (p *Plan) recordRolloutAssumptions(o *untyped.Object) {
+	pod := o.Template().Map("spec")
 	if pod == nil {
 		return
 	}
 	if o.Map("spec")["paused"] == true {
-		p.assume("%s is resumed, because a paused Deployment cannot be restarted", o.id())
+		p.assume("%s is resumed, because a paused Deployment cannot be restarted", o.ID())
 	}
 	for _, c := range pod.Maps("containers") {
 		if hook := c.Map("lifecycle", "preStop"); hook == nil {
@@ -135,24 +136,24 @@ func (p *Plan) recordRolloutAssumptions(o *object) {
 		p.assume("topologySpreadConstraints with ScheduleAnyway have no effect")
 	}
 	if len(pod.List("readinessGates")) > 0 {
-		p.assume("the readiness gates of %s open at once", o.id())
+		p.assume("the readiness gates of %s open at once", o.ID())
 	}
 	for _, volume := range pod.Maps("volumes") {
-		claim := p.byID["PersistentVolumeClaim "+o.namespace+"/"+volume.Text("persistentVolumeClaim", "claimName")]
+		claim := p.byID["PersistentVolumeClaim "+o.Namespace+"/"+volume.Text("persistentVolumeClaim", "claimName")]
 		if claim == nil {
 			continue
 		}
 		modes := claim.Texts("spec", "accessModes")
 		if !slices.Contains(modes, "ReadWriteMany") && !slices.Contains(modes, "ReadOnlyMany") {
-			p.workloadOf(o).Exclusive = claim.id()
+			p.workloadOf(o).Exclusive = claim.ID()
 		}
 	}
 }
 
 // hardSpreadConstraints returns the topologySpreadConstraints of a Pod spec that have whenUnsatisfiable set to
 // DoNotSchedule.
-func hardSpreadConstraints(pod Fields) []Fields {
-	isSoft := func(c Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
+func hardSpreadConstraints(pod untyped.Fields) []untyped.Fields {
+	isSoft := func(c untyped.Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
 	return slices.DeleteFunc(pod.Maps("topologySpreadConstraints"), isSoft)
 }
 
@@ -180,16 +181,16 @@ func (p *Plan) assignZones() {
 // cleanPod removes the fields that should not go into the simulated cluster, such as volumes and env, from a Pod spec
 // and its containers. The flag isLive is true if the Pod came from a real cluster. Only the fields in livePodFields and
 // liveContainerFields are then kept. When a rollout is tested, lifecycle fields such as probes are always kept.
-func (p *Plan) cleanPod(pod Fields, isLive bool) {
-	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
+func (p *Plan) cleanPod(pod untyped.Fields, isLive bool) {
+	keep := func(f untyped.Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {
 			kept := func(name string) bool { return slices.Contains(lifecycle, name) }
 			removed = slices.DeleteFunc(slices.Clone(removed), kept)
 			keptIfLive = slices.Concat(keptIfLive, lifecycle)
 		}
-		f.remove(removed...)
+		f.Remove(removed...)
 		if isLive {
-			f.keepOnly(keptIfLive...)
+			f.KeepOnly(keptIfLive...)
 		}
 	}
 	keep(pod, podLifecycleFields, removedPodFields, livePodFields)

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/manifest"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -29,8 +30,8 @@ const smallInputLimit = 100
 //   - Planning has changed no object.
 //   - The objects can be applied in the order of the file.
 func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
-	text := func(list []*object) []byte {
-		var all []Fields
+	text := func(list []*untyped.Object) []byte {
+		var all []untyped.Fields
 		for _, o := range list {
 			all = append(all, o.Fields)
 		}
@@ -38,14 +39,14 @@ func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 		return data
 	}
 	if len(files) > 1 || len(p.all) > smallInputLimit || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
-		slices.ContainsFunc(p.all, func(o *object) bool { return o.manifest.InList }) {
+		slices.ContainsFunc(p.all, func(o *untyped.Object) bool { return o.Manifest.InList }) {
 		return func() []byte { return nil }
 	}
 	before := text(p.all)
 	return func() []byte {
-		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.requestsFixedAddress() || (o.pod() == nil &&
-				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy))
+		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *untyped.Object) bool {
+			return requestsFixedAddress(o) || (o.Pod() == nil &&
+				!o.Is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy))
 		}) || len(manifest.Read(files[0].Data).Objects) != len(p.all) {
 			return nil
 		}
@@ -55,7 +56,7 @@ func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 
 // requestsFixedAddress reports whether o requests a specific IP or node port. Such an object must be applied early, or
 // the value could be allocated to another object.
-func (o *object) requestsFixedAddress() bool {
+func requestsFixedAddress(o *untyped.Object) bool {
 	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 ||
 		o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
@@ -71,14 +72,14 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 		f.Lines = append(f.Lines, lang.Line{Number: len(f.Lines) + 1, Comment: "# " + text})
 	}
 	do := func(s lang.Step) { f.Lines = append(f.Lines, lang.Line{Number: len(f.Lines) + 1, Step: s}) }
-	apply := func(file string, list []*object) {
+	apply := func(file string, list []*untyped.Object) {
 		if len(list) > 0 {
 			f.Files = append(f.Files, lang.Manifest{Name: file, Data: p.marshal(list)})
 			do(lang.Apply{File: file})
 		}
 	}
 	// start applies Pods and workloads, and waits for them to come up.
-	start := func(name string, list []*object) {
+	start := func(name string, list []*untyped.Object) {
 		for i, wave := range p.waves(list) {
 			file := name + ".yaml"
 			if i > 0 {
@@ -130,11 +131,11 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	}
 	namespaceExists := map[string]bool{"": true, "default": true, "kube-system": true}
 	for _, o := range p.kept {
-		if !namespaceExists[o.namespace] && p.byID["Namespace "+o.namespace] == nil &&
-			len(validation.IsDNS1123Label(o.namespace)) == 0 {
-			do(lang.Namespace{Name: o.namespace})
+		if !namespaceExists[o.Namespace] && p.byID["Namespace "+o.Namespace] == nil &&
+			len(validation.IsDNS1123Label(o.Namespace)) == 0 {
+			do(lang.Namespace{Name: o.Namespace})
 		}
-		namespaceExists[o.namespace] = true
+		namespaceExists[o.Namespace] = true
 	}
 	start("pods", addressed)
 	states := func() {
@@ -191,30 +192,30 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 //
 // The group "addressed" is merged into "workloads" if no Pod has a fixed IP, or if "workloads" is empty. In a cluster
 // of at most smallInputLimit Pods, "workloads" is then merged into "rest".
-func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
-	rank := map[*object]int{}
+func (p *Plan) stages() (nodes, addressed, workloads, rest []*untyped.Object) {
+	rank := map[*untyped.Object]int{}
 	for _, o := range p.kept {
-		rank[o] = 2*slices.Index(simulatedKinds, kube.Kind(o.kind)) + 1
-		if o.requestsFixedAddress() {
+		rank[o] = 2*slices.Index(untyped.SimulatedKinds, kube.Kind(o.Kind)) + 1
+		if requestsFixedAddress(o) {
 			rank[o]--
 		}
 	}
 	list := slices.Clone(p.kept)
-	slices.SortStableFunc(list, func(a, b *object) int { return cmp.Compare(rank[a], rank[b]) })
+	slices.SortStableFunc(list, func(a, b *untyped.Object) int { return cmp.Compare(rank[a], rank[b]) })
 	for _, o := range list {
 		switch {
-		case o.is(kube.KindNode):
+		case o.Is(kube.KindNode):
 			nodes = append(nodes, o)
-		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool),
-			o.is(kube.KindPod) && o.requestsFixedAddress():
+		case o.Is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool),
+			o.Is(kube.KindPod) && requestsFixedAddress(o):
 			addressed = append(addressed, o)
-		case o.pod() != nil:
+		case o.Pod() != nil:
 			workloads = append(workloads, o)
 		default:
 			rest = append(rest, o)
 		}
 	}
-	if len(workloads) == 0 || !slices.ContainsFunc(addressed, (*object).requestsFixedAddress) {
+	if len(workloads) == 0 || !slices.ContainsFunc(addressed, requestsFixedAddress) {
 		addressed, workloads = nil, append(addressed, workloads...)
 	}
 	if p.podCount <= smallInputLimit {
@@ -226,7 +227,7 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 // waves splits a list of objects into batches that are started one after the other. There are several batches only in a
 // cluster that was shrunk to fewer nodes and Pods (see NewFolded), where a node may have hundreds of Pods. Starting all
 // of them at once would be slow, because an agent revisits every starting Pod whenever one of them makes progress.
-func (p *Plan) waves(list []*object) (out [][]*object) {
+func (p *Plan) waves(list []*untyped.Object) (out [][]*untyped.Object) {
 	const podsPerNode = 16
 	room := 0
 	for _, o := range list {
@@ -235,14 +236,14 @@ func (p *Plan) waves(list []*object) (out [][]*object) {
 			room = podsPerNode * len(p.nodes)
 		}
 		out[len(out)-1] = append(out[len(out)-1], o)
-		if o.pod() != nil {
-			room -= o.replicas()
+		if o.Pod() != nil {
+			room -= o.Replicas()
 		}
 	}
 	return out
 }
 
-func (p *Plan) marshal(list []*object) []byte {
+func (p *Plan) marshal(list []*untyped.Object) []byte {
 	var out []byte
 	for i, o := range list {
 		data, _ := json.Marshal(o.Fields) // they came from JSON

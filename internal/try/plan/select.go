@@ -13,20 +13,13 @@ import (
 
 	"towtank/agent/serviceip"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/unchecked"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/runner/balancer"
 	"towtank/sim/kube"
 )
-
-// simulatedKinds are the kinds that go into the simulated cluster, in the order in which they are applied. Other kinds
-// are translated or omitted, because the simulation does not act on them. Omitting them also protects confidential
-// objects such as Secrets, because a user may share a link that contains the scenario's objects.
-var simulatedKinds = []kube.Kind{
-	kube.KindNode, kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindPod, kube.KindStatefulSet,
-	kube.KindDaemonSet, kube.KindDeployment, kube.KindReplicaSet, kube.KindService, kube.KindEndpoints,
-	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
-}
 
 // These constants describe things that are left out of the simulated cluster, where a Kubernetes kind alone would not
 // describe them. They are used as keys of Plan.omittedCounts, and are shown to the user.
@@ -44,45 +37,45 @@ const (
 func (p *Plan) selectObjects() {
 	uids := map[string]bool{}
 	running := map[string]bool{}
-	replaced := map[*object]bool{}
+	replaced := map[*untyped.Object]bool{}
 	for _, o := range p.all {
-		if uid := o.Text("metadata", "uid"); uid != "" && (o.is(simulatedKinds...) || o.template() != nil) {
+		if uid := o.Text("metadata", "uid"); uid != "" && (o.Is(untyped.SimulatedKinds...) || o.Template() != nil) {
 			uids[uid] = true
 		}
-		if o.is(kube.KindPod) {
+		if o.Is(kube.KindPod) {
 			for _, owner := range p.ownersOf(o) {
 				// Applying a workload's manifest to a cluster replaces the Pods that the workload has there.
-				if w := p.byID[owner]; w != nil && w.template() != nil && !w.live &&
-					(o.live || w.manifest.File != o.manifest.File) {
+				if w := p.byID[owner]; w != nil && w.Template() != nil && !w.Live &&
+					(o.Live || w.Manifest.File != o.Manifest.File) {
 					replaced[o] = true
-					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.manifest.File)
+					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.Manifest.File)
 					continue
 				}
 				running[owner] = true
-				p.InputIDs[o.id()] = owner
+				p.InputIDs[o.ID()] = owner
 			}
 		}
 	}
 	for _, o := range p.all {
 		owned := slices.ContainsFunc(o.Maps("metadata", "ownerReferences"),
-			func(r Fields) bool { return uids[r.Text("uid")] })
-		o.isPart = o.isPart || owned
+			func(r untyped.Fields) bool { return uids[r.Text("uid")] })
+		o.IsPart = o.IsPart || owned
 		switch {
 		case replaced[o]:
-			delete(p.InputIDs, o.id())
-			delete(p.byID, o.id())
-		case o.is(kube.KindPod):
+			delete(p.InputIDs, o.ID())
+			delete(p.byID, o.ID())
+		case o.Is(kube.KindPod):
 			p.keepPod(o)
-		case o.template() != nil && (running[o.id()] || owned):
-			p.omitsPodOwners = p.omitsPodOwners || running[o.id()]
-		case o.template() != nil:
+		case o.Template() != nil && (running[o.ID()] || owned):
+			p.omitsPodOwners = p.omitsPodOwners || running[o.ID()]
+		case o.Template() != nil:
 			p.keepWorkload(o, len(running) > 0)
-		case o.key() == "default/kubernetes" && o.is(kube.KindService):
+		case o.Key() == "default/kubernetes" && o.Is(kube.KindService):
 			p.omittedCounts[apiServer]++
-		case o.is(kube.KindEndpoints, kube.KindEndpointSlice) && p.isDerived(o):
-		case o.is(simulatedKinds...):
+		case o.Is(kube.KindEndpoints, kube.KindEndpointSlice) && p.isDerived(o):
+		case o.Is(untyped.SimulatedKinds...):
 			p.kept = append(p.kept, o)
-		case o.isTranslatable():
+		case o.IsTranslatable():
 			p.translateAdminPolicy(o)
 		case p.findAPIServerBackends(o):
 		default:
@@ -95,7 +88,7 @@ func (p *Plan) selectObjects() {
 
 // ownersOf returns the IDs in the Pod's chain of owners, starting with the direct owner. If the owning ReplicaSet is
 // not in the input, the Deployment is inferred from the ReplicaSet's name.
-func (p *Plan) ownersOf(pod *object) (out []string) {
+func (p *Plan) ownersOf(pod *untyped.Object) (out []string) {
 	for o := pod; o != nil && len(out) < 4; {
 		refs := o.Maps("metadata", "ownerReferences")
 		if len(refs) == 0 || refs[0].Text("kind") == string(kube.KindNode) {
@@ -103,11 +96,11 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 		}
 		kind := refs[0].Text("kind")
 		name := refs[0].Text("name")
-		out = append(out, kind+" "+pod.namespace+"/"+name)
+		out = append(out, kind+" "+pod.Namespace+"/"+name)
 		o = p.byID[out[len(out)-1]]
 		hash := pod.Text("metadata", "labels", "pod-template-hash")
 		if name, ok := strings.CutSuffix(name, "-"+hash); o == nil && ok && kind == string(kube.KindReplicaSet) {
-			out = append(out, "Deployment "+pod.namespace+"/"+name)
+			out = append(out, "Deployment "+pod.Namespace+"/"+name)
 		}
 	}
 	return out
@@ -115,24 +108,24 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 
 // keepPod adds the Pod o to the cluster, and preserves its state: unscheduled, not started, not ready or terminating.
 // It omits a Pod that has finished.
-func (p *Plan) keepPod(o *object) {
-	ref, phase := lang.PodRef{Namespace: o.namespace, Name: o.name}, o.Text("status", "phase")
+func (p *Plan) keepPod(o *untyped.Object) {
+	ref, phase := lang.PodRef{Namespace: o.Namespace, Name: o.Name}, o.Text("status", "phase")
 	if phase == string(corev1.PodSucceeded) || phase == string(corev1.PodFailed) {
 		p.omittedCounts[endedPod]++
 		return
 	}
 	p.kept = append(p.kept, o)
 	p.podCount++
-	if len(validation.IsDNS1123Subdomain(o.name))+len(validation.IsDNS1123Label(o.namespace)) > 0 {
+	if len(validation.IsDNS1123Subdomain(o.Name))+len(validation.IsDNS1123Label(o.Namespace)) > 0 {
 		return // the API server reports the invalid name
 	}
 	switch {
 	case phase == string(corev1.PodPending) && o.Text("spec", "nodeName") == "":
 		// The Pod was not scheduled in the real cluster, so keep it unscheduled here.
-		o.ensureMap("spec")["schedulingGates"] = []any{map[string]any{"name": "pending"}}
+		o.EnsureMap("spec")["schedulingGates"] = []any{map[string]any{"name": "pending"}}
 	case phase == string(corev1.PodPending):
 		p.podStateSteps = append(p.podStateSteps, lang.PodStop{Pod: ref})
-	case slices.ContainsFunc(o.Maps("status", "conditions"), func(c Fields) bool {
+	case slices.ContainsFunc(o.Maps("status", "conditions"), func(c untyped.Fields) bool {
 		return c.Text("type") == string(corev1.PodReady) && c.Text("status") != string(corev1.ConditionTrue)
 	}):
 		p.podStateSteps = append(p.podStateSteps, lang.PodReady{Pod: ref})
@@ -148,24 +141,24 @@ func (p *Plan) keepPod(o *object) {
 //
 // It has a side effect: if a Kubernetes controller manages an EndpointSlice that must stay, isDerived removes the
 // slice's managed-by label.
-func (p *Plan) isDerived(o *object) bool {
+func (p *Plan) isDerived(o *untyped.Object) bool {
 	labels := o.Map("metadata", "labels")
-	service := o.key()
-	if o.is(kube.KindEndpointSlice) {
-		service = o.namespace + "/" + labels.Text(discoveryv1.LabelServiceName)
+	service := o.Key()
+	if o.Is(kube.KindEndpointSlice) {
+		service = o.Namespace + "/" + labels.Text(discoveryv1.LabelServiceName)
 	}
 	svc := p.byID["Service "+service]
 	switch manager := labels.Text(discoveryv1.LabelManagedBy); {
 	case service == "default/kubernetes":
 		return true
-	case o.is(kube.KindEndpoints):
-		return o.live && (svc == nil || len(svc.Map("spec", "selector")) > 0)
+	case o.Is(kube.KindEndpoints):
+		return o.Live && (svc == nil || len(svc.Map("spec", "selector")) > 0)
 	case !strings.HasSuffix(manager, "controller.k8s.io"):
 		return false
 	case svc == nil || len(svc.Map("spec", "selector")) > 0 || p.byID["Endpoints "+service] != nil:
 		return true
 	}
-	labels.remove(discoveryv1.LabelManagedBy)
+	labels.Remove(discoveryv1.LabelManagedBy)
 	return false
 }
 
@@ -175,39 +168,29 @@ func (p *Plan) isDerived(o *object) bool {
 //
 // The exception is a Flux or Argo CD object whose manifests were rendered into the input. For such an object, omit only
 // adds a note to p.Assumptions.
-func (p *Plan) omit(o *object) {
-	failure, isReferred := p.Real.Referred[o.id()]
+func (p *Plan) omit(o *untyped.Object) {
+	failure, isReferred := p.Real.Referred[o.ID()]
 	if isReferred && failure == nil {
 		p.assume("Flux or Argo CD applies this version of the repository to one cluster, whatever revision it names")
 		return
 	}
-	p.omittedCounts[o.omittedAs()]++
-	if renderHints[o.kind+" "+o.group()] != "" {
+	p.omittedCounts[omittedAs(o)]++
+	if unchecked.RenderHints[o.Kind+" "+o.Group()] != "" {
 		p.unreadReferences = append(p.unreadReferences, o)
-		p.warn(finding.InputNotRead, o, "", "%s", p.whyUnread(o))
+		p.warn(finding.InputNotRead, o, "", "%s", unchecked.WhyUnread(o, p.Real.Referred[o.ID()]))
 	}
 	p.recordForeignPolicy(o)
 }
 
-// whyUnread returns the warning for an object, such as a HelmRelease, that refers to manifests which are not in the
-// input. The text ends with the reason why rendering failed, or with advice on how to render the manifests.
-func (p *Plan) whyUnread(o *object) string {
-	how := renderHints[o.kind+" "+o.group()]
-	if failure := p.Real.Referred[o.id()]; failure != nil {
-		how = failure.Error()
-	}
-	return o.id() + " only refers to manifests, which are not tested: " + how
-}
-
 // omittedAs returns the key under which the object is counted in Plan.omittedCounts. The key is usually the object's
 // kind, or "KIND of GROUP" for a custom resource.
-func (o *object) omittedAs() string {
-	what := o.kind
-	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
+func omittedAs(o *untyped.Object) string {
+	what := o.Kind
+	if o.Group() != untyped.Group(kube.Kind(o.Kind).APIVersion()) &&
 		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
-		what += " of " + o.group()
+		what += " of " + o.Group()
 	}
-	if isStaged(o) {
+	if untyped.IsStaged(o) {
 		what = stagedPolicy
 	}
 	return escape.Line(what)
@@ -219,7 +202,7 @@ func omissionEffect(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
 		return "not enforced here; in your cluster it may block connections"
-	case what == "Ingress", strings.HasPrefix(what, "IngressClass"), strings.HasSuffix(what, " of "+gatewayAPI):
+	case what == "Ingress", strings.HasPrefix(what, "IngressClass"), strings.HasSuffix(what, " of "+untyped.GatewayAPI):
 		return "no proxy runs here; its backends are tested directly"
 	case what == string(kube.KindServiceCIDR), what == clusterIP:
 		return "Services may get other addresses here"
@@ -283,42 +266,42 @@ func (p *Plan) clean() {
 		meta := o.Map("metadata")
 		p.cleanMeta(o, meta)
 		if meta != nil {
-			meta["name"] = o.name
-			if o.namespace == "" {
-				meta.remove("namespace")
-			} else if o.namespace != "default" {
-				meta["namespace"] = o.namespace
+			meta["name"] = o.Name
+			if o.Namespace == "" {
+				meta.Remove("namespace")
+			} else if o.Namespace != "default" {
+				meta["namespace"] = o.Namespace
 			}
 		}
 		switch {
-		case o.is(kube.KindService):
-			o.Map("status").keepOnly("loadBalancer")
-		case o.is(kube.KindNamespace):
-			o.keepOnly("apiVersion", "kind", "metadata")
-		case !o.is(kube.KindNode):
-			o.remove("status")
+		case o.Is(kube.KindService):
+			o.Map("status").KeepOnly("loadBalancer")
+		case o.Is(kube.KindNamespace):
+			o.KeepOnly("apiVersion", "kind", "metadata")
+		case !o.Is(kube.KindNode):
+			o.Remove("status")
 		}
-		if o.live && o.is(kube.KindNetworkPolicy) {
+		if o.Live && o.Is(kube.KindNetworkPolicy) {
 			maskNetworks(o)
 		}
-		if template := o.template(); template != nil {
+		if template := o.Template(); template != nil {
 			p.cleanMeta(o, template.Map("metadata"))
-			o.Map("spec").remove("volumeClaimTemplates", "paused") // a paused Deployment has its Pods in a cluster
+			o.Map("spec").Remove("volumeClaimTemplates", "paused") // a paused Deployment has its Pods in a cluster
 			if !p.rollout {
-				o.Map("spec").remove("minReadySeconds")
+				o.Map("spec").Remove("minReadySeconds")
 			}
 		}
-		if pod := o.pod().Map("spec"); pod != nil {
-			p.cleanPod(pod, o.live)
+		if pod := o.Pod().Map("spec"); pod != nil {
+			p.cleanPod(pod, o.Live)
 		}
-		p.Objects[o.id()] = o.Fields
+		p.Objects[o.ID()] = o.Fields
 	}
 	p.describeOmitted()
 }
 
 // maskNetworks clears the host bits in the ipBlocks of a NetworkPolicy. Older API servers accepted such CIDRs, so live
 // clusters may still have them.
-func maskNetworks(o *object) {
+func maskNetworks(o *untyped.Object) {
 	masked := func(v any) any {
 		text, _ := v.(string)
 		if n, err := netip.ParsePrefix(text); err == nil {
@@ -344,11 +327,11 @@ const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 // its Pod template. It keeps all labels. It also removes an annotation that names an IP pool which the input lacks, if
 // o already has its address. That is the case for a Service with a load balancer status, and for a Pod or workload from
 // a live cluster.
-func (p *Plan) cleanMeta(o *object, meta Fields) {
-	meta.remove(removedMetaFields...)
+func (p *Plan) cleanMeta(o *untyped.Object, meta untyped.Fields) {
+	meta.Remove(removedMetaFields...)
 	annotations := meta.Map("annotations")
 	maps.DeleteFunc(annotations, func(key string, _ any) bool {
-		if p.rollout && o.is(kube.KindService) && balancer.IsProviderAnnotation(key) {
+		if p.rollout && o.Is(kube.KindService) && balancer.IsProviderAnnotation(key) {
 			return false
 		}
 		return !strings.Contains(key, ".antrea.io/") && !strings.HasPrefix(key, "towtank/") &&
@@ -356,16 +339,16 @@ func (p *Plan) cleanMeta(o *object, meta Fields) {
 	})
 	if len(o.List("status", "loadBalancer", "ingress")) > 0 &&
 		p.byID["ExternalIPPool "+annotations.Text(serviceip.PoolAnnotation)] == nil {
-		annotations.remove(serviceip.PoolAnnotation)
+		annotations.Remove(serviceip.PoolAnnotation)
 	}
 	for pool := range strings.SplitSeq(annotations.Text(ipPoolsAnnotation), ",") {
 		pool = strings.TrimSpace(pool)
-		if o.live && pool != "" && p.byID["IPPool "+pool] == nil {
-			annotations.remove(ipPoolsAnnotation, "ipam.antrea.io/pod-ips")
+		if o.Live && pool != "" && p.byID["IPPool "+pool] == nil {
+			annotations.Remove(ipPoolsAnnotation, "ipam.antrea.io/pod-ips")
 			p.assume("IPPool %s is not in the input: its Pods have addresses of their nodes' networks", pool)
 		}
 	}
 	if len(annotations) == 0 {
-		meta.remove("annotations")
+		meta.Remove("annotations")
 	}
 }

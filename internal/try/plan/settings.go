@@ -9,12 +9,12 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/config/settings"
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/escape"
 )
 
 const (
-	agentName    = "towtank-agent"
-	settingsFile = "settings.yaml"
+
 	// policyOption is the name of the agents' setting, and of its scenario option.
 	policyOption = "networkPolicy"
 )
@@ -70,7 +70,7 @@ func (p *Plan) readSettings() {
 	fact := strings.Join(doubts, "; ")
 	about := ""
 	if where != nil {
-		about = where.id() + ": "
+		about = where.ID() + ": "
 	}
 	if mode != config.PolicyEnforce {
 		fact = fmt.Sprintf("networkPolicy is %s, so your agents block nothing", mode)
@@ -121,7 +121,7 @@ func (p *Plan) readSettings() {
 //     other agents may not enforce policies.
 //   - No real agent enforces policies. The result mode is then the real agents' value, and configMap is the ConfigMap
 //     that sets that value, if any.
-func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string, configMap *object, caveats []string) {
+func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string, configMap *untyped.Object, caveats []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
 	if found.bundle || len(found.configMaps) == 0 {
@@ -137,7 +137,7 @@ func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string
 	for _, o := range found.configMaps {
 		configMap, mode = o, policyMode(o)
 		if mode != config.PolicyEnforce {
-			caveats = append(caveats, escape.Line(fmt.Sprintf(notEnforced, mode, o.id())))
+			caveats = append(caveats, escape.Line(fmt.Sprintf(notEnforced, mode, o.ID())))
 		}
 		enforces = enforces || mode == config.PolicyEnforce
 	}
@@ -157,7 +157,7 @@ func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string
 type settingsSources struct {
 	// configMaps are the agents' ConfigMaps. Those that enforce policies come last, so that the simulation uses their
 	// settings.
-	configMaps []*object
+	configMaps []*untyped.Object
 	// missing names the ConfigMaps that agents mount and the input lacks.
 	missing []string
 	// bundle is set if some agents keep the settings that they have in a bundle.
@@ -170,10 +170,10 @@ type settingsSources struct {
 func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
 		names := mountedSettings(o)
-		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
+		isOurs := o.Pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
 		found.bundle = found.bundle || (p.Real.IsSet() && isOurs && isAgent(o) && names == nil)
 		for _, name := range names {
-			id := "ConfigMap " + o.namespace + "/" + name
+			id := "ConfigMap " + o.Namespace + "/" + name
 			if configMap := p.byID[id]; configMap == nil {
 				found.missing = append(found.missing, id)
 			} else if !slices.Contains(found.configMaps, configMap) {
@@ -185,10 +185,10 @@ func (p *Plan) findSettings() (found settingsSources) {
 	found.missing = slices.Compact(found.missing)
 
 	usual := slices.DeleteFunc(slices.Clone(p.all),
-		func(o *object) bool { return !o.is("ConfigMap") || o.name != agentName })
+		func(o *untyped.Object) bool { return !o.Is("ConfigMap") || o.Name != untyped.AgentName })
 	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
 		found.bundle = false
-		if o := cmp.Or(p.byID["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
+		if o := cmp.Or(p.byID["ConfigMap kube-system/"+untyped.AgentName], usual[0]); !slices.Contains(found.configMaps, o) {
 			found.configMaps = append(found.configMaps, o)
 		}
 	}
@@ -196,22 +196,22 @@ func (p *Plan) findSettings() (found settingsSources) {
 		if !slices.Contains(found.configMaps, o) {
 			p.warn(finding.UnusedSettings, o, "",
 				"no agent mounts %s, so its settings are not used. Check its name and "+
-					"namespace", o.id())
+					"namespace", o.ID())
 		}
 	}
-	slices.SortStableFunc(found.configMaps, func(a, b *object) int { return enforcingLast(a) - enforcingLast(b) })
+	slices.SortStableFunc(found.configMaps, func(a, b *untyped.Object) int { return enforcingLast(a) - enforcingLast(b) })
 	return found
 }
 
-func enforcingLast(o *object) int {
+func enforcingLast(o *untyped.Object) int {
 	if policyMode(o) == config.PolicyEnforce {
 		return 1
 	}
 	return 0
 }
 
-func isAgent(o *object) bool {
-	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
+func isAgent(o *untyped.Object) bool {
+	return o.Pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
 // NeedsBothModes reports whether the input should be simulated a second time, with policies enforced. That is needed if
@@ -234,12 +234,12 @@ func describeUnread(nodes []string) string {
 }
 
 // mountedSettings returns the names of the settings ConfigMaps that o mounts, if o is an agent's Pod or workload.
-func mountedSettings(o *object) (names []string) {
+func mountedSettings(o *untyped.Object) (names []string) {
 	if !isAgent(o) {
 		return nil
 	}
-	for _, volume := range o.pod().Maps("spec", "volumes") {
-		if name := volume.Text("configMap", "name"); strings.Contains(name, agentName) {
+	for _, volume := range o.Pod().Maps("spec", "volumes") {
+		if name := volume.Text("configMap", "name"); strings.Contains(name, untyped.AgentName) {
 			names = append(names, name)
 		}
 	}
@@ -247,7 +247,7 @@ func mountedSettings(o *object) (names []string) {
 }
 
 // policyMode returns the networkPolicy setting in the agents' ConfigMap o: enforce, audit or off.
-func policyMode(o *object) string {
+func policyMode(o *untyped.Object) string {
 	s, _ := parseSettings(o) // checkSettings has reported the error
 	return string(s.NetworkPolicy)
 }

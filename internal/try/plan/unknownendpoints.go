@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/spelling"
 	"towtank/sim/kube"
 )
@@ -18,9 +19,9 @@ func (p *Plan) findUnknownEndpoints() {
 	pods := false
 	endpoints := false
 	for _, o := range p.all {
-		pods = pods || o.is(kube.KindPod) || o.template() != nil
-		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
-		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
+		pods = pods || o.Is(kube.KindPod) || o.Template() != nil
+		endpoints = endpoints || o.Is(kube.KindEndpoints, kube.KindEndpointSlice)
+		if o.Template() == nil && kube.Kind(o.Kind).APIVersion() == "" &&
 			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
 			p.operatorResources = append(p.operatorResources, o)
 		}
@@ -29,15 +30,15 @@ func (p *Plan) findUnknownEndpoints() {
 	for _, o := range p.kept {
 		selector := o.Map("spec", "selector")
 		switch selects := len(selector) > 0; {
-		case !o.is(kube.KindService):
-		case !selects && o.live && !endpoints:
-			p.UnknownEndpoints[o.key()] = "it has no selector, and the dump has no endpoints: " +
+		case !o.Is(kube.KindService):
+		case !selects && o.Live && !endpoints:
+			p.UnknownEndpoints[o.Key()] = "it has no selector, and the dump has no endpoints: " +
 				"kubectl get endpointslices, too"
-		case selects && o.live && !pods:
-			p.UnknownEndpoints[o.key()] = "the dump has no Pods: kubectl get pods, too"
-		case selects && !o.live:
-			if creator := p.possibleCreator(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
-				p.UnknownEndpoints[o.key()] = "its Pods may be those of " + creator
+		case selects && o.Live && !pods:
+			p.UnknownEndpoints[o.Key()] = "the dump has no Pods: kubectl get pods, too"
+		case selects && !o.Live:
+			if creator := p.possibleCreator(kube.KindPod, o.Namespace, selector); creator != "" && !p.nearlySelects(o) {
+				p.UnknownEndpoints[o.Key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
@@ -47,20 +48,20 @@ func (p *Plan) findUnknownEndpoints() {
 func (p *Plan) findOperatorSelectors() {
 	p.OperatorSelectors = map[string]bool{}
 	for _, o := range p.kept {
-		if !o.is(kube.KindNetworkPolicy) {
+		if !o.Is(kube.KindNetworkPolicy) {
 			continue
 		}
-		note := func(field string, selector Fields) {
-			describes := func(resource *object) bool {
+		note := func(field string, selector untyped.Fields) {
+			describes := func(resource *untyped.Object) bool {
 				for key, value := range selector {
-					if !mentions(Fields{key: value}, resource) &&
+					if !mentions(untyped.Fields{key: value}, resource) &&
 						resource.Text("spec", "podMetadata", "labels", key) != selector.Text(key) {
 						return false
 					}
 				}
-				return resource.namespace == o.namespace && mentions(selector, resource)
+				return resource.Namespace == o.Namespace && mentions(selector, resource)
 			}
-			p.OperatorSelectors[o.id()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
+			p.OperatorSelectors[o.ID()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
 		}
 		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
 		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {
@@ -79,15 +80,15 @@ func (p *Plan) findOperatorSelectors() {
 // possibleCreator returns a description of what may create an object that the input lacks, or "" if it finds nothing.
 // The creator may be an operator, Kubernetes itself, or manifests that were not rendered, such as a Helm chart. The
 // arguments give the missing object's kind, its namespace, and a selector that matches its labels.
-func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
+func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector untyped.Fields) string {
 	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
-		if kind == kube.KindService && o.group() == monitoringAPI &&
+		if kind == kube.KindService && o.Group() == monitoringAPI &&
 			!strings.Contains(fmt.Sprint(selector), "operate") {
 			continue
 		}
-		if o.namespace == namespace && mentions(selector, o) {
-			return o.id() + ", which an operator starts"
+		if o.Namespace == namespace && mentions(selector, o) {
+			return o.ID() + ", which an operator starts"
 		}
 	}
 	if namespace == "kube-system" && selectsSystemComponent(selector) {
@@ -107,11 +108,11 @@ func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
-		if o.kind == "HelmRelease" {
-			target = cmp.Or(target, o.namespace)
+		if o.Kind == "HelmRelease" {
+			target = cmp.Or(target, o.Namespace)
 		}
 		if (target == "" || target == namespace) && (names == nil || mayGenerateName(o, names)) {
-			return o.id() + ", which was not rendered"
+			return o.ID() + ", which was not rendered"
 		}
 	}
 	if slices.Contains(p.Real.Incomplete, "") || slices.Contains(p.Real.Incomplete, namespace) {
@@ -125,14 +126,14 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 //
 // Charts build names from the chart name, the release name and the Helm values. So the result is true if any of these
 // shares a word with a string in the list. It is also true if the chart is unknown.
-func mayGenerateName(release *object, names []string) bool {
+func mayGenerateName(release *untyped.Object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
 	if chart == "" {
 		return true
 	}
 	values := fmt.Sprint(spec["values"], spec.Map("source")["helm"])
-	known := []string{release.name, spec.Text("releaseName"), chart, values}
+	known := []string{release.Name, spec.Text("releaseName"), chart, values}
 	words := func(texts []string) []string {
 		isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 		return strings.FieldsFunc(strings.ToLower(strings.Join(texts, " ")), isSeparator)
@@ -145,15 +146,15 @@ var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-
 	"kube-proxy", "kube-dns", "kubelet"}
 
 // selectsSystemComponent reports whether selector names a component of Kubernetes, such as kube-proxy.
-func selectsSystemComponent(selector Fields) bool {
+func selectsSystemComponent(selector untyped.Fields) bool {
 	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
 }
 
 // mentions reports whether a label selector appears to refer to the object "resource". That is the case if a key or
 // value in the selector contains, as a whole word, the object's name, its kind in lower case, or its API group.
-func mentions(selector Fields, resource *object) bool {
+func mentions(selector untyped.Fields, resource *untyped.Object) bool {
 	for key := range selector {
-		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
+		for _, word := range []string{resource.Name, strings.ToLower(resource.Kind), resource.Group()} {
 			whole := regexp.MustCompile(`(^|[-./=])` + regexp.QuoteMeta(word) + `($|[-./=])`)
 			if word != "" && whole.MatchString(key+"="+selector.Text(key)) {
 				return true
@@ -166,16 +167,16 @@ func mentions(selector Fields, resource *object) bool {
 // nearlySelects reports whether the Service svc seems to be meant for Pods in the input. That is the case if a workload
 // has the same name as the Service, or if the selector matches the labels of some Pod or Pod template with at most two
 // typos in the values.
-func (p *Plan) nearlySelects(svc *object) bool {
+func (p *Plan) nearlySelects(svc *untyped.Object) bool {
 	selector := svc.Map("spec", "selector")
-	return slices.ContainsFunc(p.kept, func(o *object) bool {
-		if o.template() != nil && o.key() == svc.key() {
+	return slices.ContainsFunc(p.kept, func(o *untyped.Object) bool {
+		if o.Template() != nil && o.Key() == svc.Key() {
 			return true
 		}
 		typos := 0
-		labels := o.pod().Map("metadata", "labels")
+		labels := o.Pod().Map("metadata", "labels")
 		for key := range selector {
-			if labels[key] == nil || o.namespace != svc.namespace {
+			if labels[key] == nil || o.Namespace != svc.Namespace {
 				return false
 			}
 			typos += spelling.Distance(selector.Text(key), labels.Text(key))

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/try/plan/untyped"
 )
 
 // Workload holds the facts that the input gives about a Pod, or about the Pods of a workload.
@@ -38,7 +40,7 @@ type Workload struct {
 	ProbedPorts []int
 	// SelectorLabels has the matchLabels in the selector of the Pods' controller. The selector is immutable, so an
 	// upgrade cannot change these labels.
-	SelectorLabels Fields
+	SelectorLabels untyped.Fields
 
 	// Started and Addresses are the creation time and the IPs of a Pod from a real cluster. The simulation may use
 	// other addresses.
@@ -68,11 +70,11 @@ func (p *Plan) Workload(ids ...string) *Workload {
 }
 
 // workloadOf returns the Workload for o, and creates it if necessary.
-func (p *Plan) workloadOf(o *object) *Workload {
-	if p.workloads[o.id()] == nil {
-		p.workloads[o.id()] = &Workload{Kind: o.kind, Namespace: o.namespace, Name: o.name}
+func (p *Plan) workloadOf(o *untyped.Object) *Workload {
+	if p.workloads[o.ID()] == nil {
+		p.workloads[o.ID()] = &Workload{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
 	}
-	return p.workloads[o.id()]
+	return p.workloads[o.ID()]
 }
 
 // Templates returns the workloads that may start Pods, each with its Pod template. It leaves out:
@@ -81,15 +83,15 @@ func (p *Plan) workloadOf(o *object) *Workload {
 //   - the workloads that belong to another workload, such as the ReplicaSets of a Deployment.
 func (p *Plan) Templates(skipIDs map[string]bool) (out []*Workload) {
 	for _, o := range p.all {
-		hasRun := o.live && o.is(kindJob) && o.spec()["suspend"] != true
-		if o.template() == nil || o.isPart || hasRun || skipIDs[o.id()] {
+		hasRun := o.Live && o.Is(untyped.KindJob) && o.Spec()["suspend"] != true
+		if o.Template() == nil || o.IsPart || hasRun || skipIDs[o.ID()] {
 			continue
 		}
-		w := *p.Workload(o.id())
-		w.Kind = o.kind
-		w.Namespace = o.namespace
-		w.Name = o.name
-		w.Pod = decodeAs[corev1.Pod](o.template())
+		w := *p.Workload(o.ID())
+		w.Kind = o.Kind
+		w.Namespace = o.Namespace
+		w.Name = o.Name
+		w.Pod = untyped.DecodeAs[corev1.Pod](o.Template())
 		out = append(out, &w)
 	}
 	return out
@@ -99,15 +101,15 @@ func (p *Plan) Templates(skipIDs map[string]bool) (out []*Workload) {
 // CronJobs. It skips Jobs and CronJobs with manualSelector.
 func (p *Plan) labelJobs() {
 	for _, o := range p.all {
-		if !o.is(kindJob, kindCronJob) || o.template() == nil || o.spec()["manualSelector"] == true {
+		if !o.Is(untyped.KindJob, untyped.KindCronJob) || o.Template() == nil || o.Spec()["manualSelector"] == true {
 			continue
 		}
-		name := o.name
-		if o.is(kindCronJob) {
+		name := o.Name
+		if o.Is(untyped.KindCronJob) {
 			name += "-30000000" // a CronJob names each Job after its scheduled time, in minutes since 1970
 		}
-		has := o.template().ensureMap("metadata", "labels")
-		for key, value := range map[string]string{"job-name": name, "controller-uid": o.name} {
+		has := o.Template().EnsureMap("metadata", "labels")
+		for key, value := range map[string]string{"job-name": name, "controller-uid": o.Name} {
 			value = cmp.Or(has.Text(key), value)
 			has[key] = value
 			has["batch.kubernetes.io/"+key] = value

@@ -11,81 +11,26 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/internal/try/finding"
+	"towtank/internal/try/plan/untyped"
 	"towtank/lib/lists"
 	"towtank/sim/kube"
 )
 
-const (
-	kindJob     kube.Kind = "Job"
-	kindCronJob kube.Kind = "CronJob"
-)
-
-// nativeWorkloadKinds are the workload kinds for which the simulated cluster has controllers.
-var nativeWorkloadKinds = []kube.Kind{
-	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet,
-}
-
-// scalableCustomKinds are custom resources that are known to keep replicas of a Pod template running.
-var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
-
-// spec returns the map that contains the Pod template of o. For a CronJob, that is spec.jobTemplate.spec. For any other
-// kind, it is the object's own spec.
-func (o *object) spec() Fields {
-	if o.is(kindCronJob) {
-		return o.Map("spec", "jobTemplate", "spec")
-	}
-	return o.Map("spec")
-}
-
-// template returns the Pod template of o, or nil if o is not a workload.
-func (o *object) template() Fields {
-	t := o.spec().Map("template")
-	switch {
-	case o.is(nativeWorkloadKinds...) && t == nil:
-		return Fields{} // the API server reports the missing template
-	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"):
-		return t
-	case len(t.List("spec", "containers")) == 0:
-		return nil
-	case slices.Contains(scalableCustomKinds, o.kind), o.Number("spec", "replicas") > 0:
-		return t
-	}
-	return nil
-}
+const ()
 
 // resolveWorkloadRefs gives each Argo Rollout with a workloadRef the Pod template of the workload that it refers to.
 func (p *Plan) resolveWorkloadRefs() {
 	for _, o := range p.all {
 		ref := o.Map("spec", "workloadRef")
-		if o.kind != "Rollout" || ref == nil || o.template() != nil {
+		if o.Kind != "Rollout" || ref == nil || o.Template() != nil {
 			continue
 		}
-		from := p.byID[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]
-		if from != nil && from.is(nativeWorkloadKinds...) {
-			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.template())
-			from.isPart = true
+		from := p.byID[ref.Text("kind")+" "+o.Namespace+"/"+ref.Text("name")]
+		if from != nil && from.Is(untyped.NativeWorkloadKinds...) {
+			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.Template())
+			from.IsPart = true
 		}
 	}
-}
-
-// pod returns the fields of o if it is a Pod, its Pod template if it is a workload, and otherwise nil.
-func (o *object) pod() Fields {
-	if o.is(kube.KindPod) {
-		return o.Fields
-	}
-	return o.template()
-}
-
-// replicas returns the number of Pods that the Pod or workload o runs. For a DaemonSet it is the number per node.
-func (o *object) replicas() int {
-	field := "replicas"
-	if o.is(kindJob, kindCronJob) {
-		field = "parallelism"
-	}
-	if o.spec()[field] == nil {
-		return 1
-	}
-	return max(0, o.spec().Number(field))
 }
 
 // keepWorkload adds the workload o to the simulated cluster. If the simulator has no controller for the workload's
@@ -94,30 +39,30 @@ func (o *object) replicas() int {
 // It omits a suspended Job or CronJob, and a Job from a live cluster that has no active Pods. The flag inputHasPods is
 // true if the input has Pods of other workloads. Every Job or CronJob from a live cluster is then omitted, because the
 // input would also have its Pods if it ran any.
-func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
-	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
-	isIdle := o.Map("spec")["suspend"] == true || (o.live && (inputHasPods || isInactiveJob))
-	if o.is(kindJob, kindCronJob) && isIdle {
+func (p *Plan) keepWorkload(o *untyped.Object, inputHasPods bool) {
+	isInactiveJob := o.Is(untyped.KindJob) && o.Number("status", "active") == 0
+	isIdle := o.Map("spec")["suspend"] == true || (o.Live && (inputHasPods || isInactiveJob))
+	if o.Is(untyped.KindJob, untyped.KindCronJob) && isIdle {
 		p.omittedCounts[idleJob]++
 		return
 	}
-	given := o.id()
+	given := o.ID()
 	w := p.workloadOf(o)
-	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
-		p.byID["Service "+o.namespace+"/"+name] == nil {
+	if name := o.Text("spec", "serviceName"); o.Is(kube.KindStatefulSet) && name != "" && !o.Live &&
+		p.byID["Service "+o.Namespace+"/"+name] == nil {
 		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
 			"such Service: its Pods have no DNS names", given, name)
 	}
-	if !o.is(nativeWorkloadKinds...) {
-		template := o.template()
-		replicas := o.replicas()
-		labels := template.ensureMap("metadata", "labels")
+	if !o.Is(untyped.NativeWorkloadKinds...) {
+		template := o.Template()
+		replicas := o.Replicas()
+		labels := template.EnsureMap("metadata", "labels")
 		if len(labels) == 0 {
-			labels["towtank/workload"] = strings.ToLower(o.kind)
+			labels["towtank/workload"] = strings.ToLower(o.Kind)
 		}
-		o = &object{manifest: o.manifest, kind: string(kube.KindReplicaSet),
-			namespace: o.namespace, name: o.name, live: o.live,
-			Fields: Fields{
+		o = &untyped.Object{Manifest: o.Manifest, Kind: string(kube.KindReplicaSet),
+			Namespace: o.Namespace, Name: o.Name, Live: o.Live,
+			Fields: untyped.Fields{
 				"apiVersion": "apps/v1", "kind": string(kube.KindReplicaSet), "metadata": map[string]any{},
 				"spec": map[string]any{
 					"replicas": float64(replicas), "template": map[string]any(template),
@@ -128,14 +73,14 @@ func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
 	// The simulator names Pods NAME-0, NAME-1 and so on for all these kinds, so rename a workload whose Pods would
 	// collide. A StatefulSet keeps its name, because its real Pods have those names too.
 	kind, _, _ := strings.Cut(given, " ")
-	for o.is(kube.KindDeployment, kube.KindReplicaSet) && p.nameTaken(o, given) {
-		o.name += "-" + strings.ToLower(kind)
+	for o.Is(kube.KindDeployment, kube.KindReplicaSet) && p.nameTaken(o, given) {
+		o.Name += "-" + strings.ToLower(kind)
 	}
-	if o.id() != given {
-		p.InputIDs[o.id()], p.workloads[o.id()] = given, w
+	if o.ID() != given {
+		p.InputIDs[o.ID()], p.workloads[o.ID()] = given, w
 	}
 	p.kept = append(p.kept, o)
-	p.podCount += o.replicas()
+	p.podCount += o.Replicas()
 	if p.podCount > MaxPods && len(p.errs) == 0 {
 		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.podCount, MaxPods)
 	}
@@ -144,19 +89,19 @@ func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
 // nameTaken reports whether the simulated Pods of the workload o, which are named NAME-0, NAME-1 and so on, could have
 // the same names as other Pods. The argument inputID is the ID that the workload had in the input, before any change of
 // its kind or name.
-func (p *Plan) nameTaken(o *object, inputID string) bool {
-	if o.name == "" {
+func (p *Plan) nameTaken(o *untyped.Object, inputID string) bool {
+	if o.Name == "" {
 		return false
 	}
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
-		if id := kind + o.key(); id == inputID {
+		if id := kind + o.Key(); id == inputID {
 			break
 		} else if p.byID[id] != nil || p.InputIDs[id] != "" {
 			return true
 		}
 	}
-	for i := range min(o.replicas(), MaxPods) {
-		if p.byID[fmt.Sprint("Pod ", o.key(), "-", i)] != nil {
+	for i := range min(o.Replicas(), MaxPods) {
+		if p.byID[fmt.Sprint("Pod ", o.Key(), "-", i)] != nil {
 			return true
 		}
 	}
@@ -168,20 +113,22 @@ func (p *Plan) nameTaken(o *object, inputID string) bool {
 // simulated kubelet cannot infer them later, because Plan.clean removes the probes. When a rollout is tested, the
 // probes stay, and no ports are added.
 func (p *Plan) declareListeningPorts() {
-	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
-	services := map[string][]*object{} // by one label of their selectors
+	label := func(o *untyped.Object, key string, value any) string {
+		return fmt.Sprint(o.Namespace, "/", key, "=", value)
+	}
+	services := map[string][]*untyped.Object{} // by one label of their selectors
 	for _, o := range p.kept {
-		if selector := o.Map("spec", "selector"); o.is(kube.KindService) && len(selector) > 0 {
+		if selector := o.Map("spec", "selector"); o.Is(kube.KindService) && len(selector) > 0 {
 			key := slices.Min(slices.Collect(maps.Keys(selector)))
 			services[label(o, key, selector[key])] = append(services[label(o, key, selector[key])], o)
 		}
 	}
 	for _, o := range p.kept {
-		containers := o.pod().Maps("spec", "containers")
-		if len(containers) == 0 || slices.ContainsFunc(containers, func(c Fields) bool { return c == nil }) {
+		containers := o.Pod().Maps("spec", "containers")
+		if len(containers) == 0 || slices.ContainsFunc(containers, func(c untyped.Fields) bool { return c == nil }) {
 			continue
 		}
-		for _, c := range o.pod().Maps("spec", "initContainers") {
+		for _, c := range o.Pod().Maps("spec", "initContainers") {
 			if c.Text("restartPolicy") == "Always" {
 				containers = append(containers, c)
 			}
@@ -193,7 +140,7 @@ func (p *Plan) declareListeningPorts() {
 			open[declared] = true
 		}
 		p.checkProbes(o, containers, open)
-		declare := func(c Fields, at kube.PodPort) bool {
+		declare := func(c untyped.Fields, at kube.PodPort) bool {
 			if open[at] || at.Port == 0 || !slices.Contains(protocols, string(at.Protocol)) {
 				return false
 			}
@@ -215,10 +162,10 @@ func (p *Plan) declareListeningPorts() {
 		if p.rollout || kube.DeclaresPorts(spec) {
 			continue
 		}
-		labels := o.pod().Map("metadata", "labels")
+		labels := o.Pod().Map("metadata", "labels")
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
 			for _, svc := range services[label(o, key, labels[key])] {
-				if !selects(svc.Map("spec", "selector"), labels) {
+				if !untyped.Selects(svc.Map("spec", "selector"), labels) {
 					continue
 				}
 				for _, at := range kube.TargetPorts(convertFields[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
@@ -233,7 +180,7 @@ func (p *Plan) declareListeningPorts() {
 
 // listeningSpec converts the given containers into a PodSpec. Each container keeps only its name and the fields that
 // show on which ports it listens: ports, command, args, env and the probes.
-func listeningSpec(containers []Fields) *corev1.PodSpec {
+func listeningSpec(containers []untyped.Fields) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
 	for _, c := range containers {
 		spec.Containers = append(spec.Containers, *convertFields[corev1.Container](c,
@@ -244,7 +191,7 @@ func listeningSpec(containers []Fields) *corev1.PodSpec {
 
 // convertFields builds a value of type T from the named fields of a JSON object. It skips a malformed field, which the
 // API server reports later.
-func convertFields[T any](from Fields, names ...string) *T {
+func convertFields[T any](from untyped.Fields, names ...string) *T {
 	out := new(T)
 	fields := map[string]any{}
 	for _, name := range names {
@@ -262,10 +209,10 @@ func convertFields[T any](from Fields, names ...string) *T {
 // checkReadiness warns if the readiness or startup probe of container c uses an unknown port name, which keeps the Pod
 // from becoming ready. It also sets Workload.NeverReady for o, the container's Pod or workload. It skips Pods from a
 // live cluster, whose status already shows their readiness.
-func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
-	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
+func (p *Plan) checkReadiness(o *untyped.Object, c *corev1.Container) {
+	if why := kube.UnknownProbePort(c); why != "" && !(o.Live && o.Is(kube.KindPod)) {
 		p.workloadOf(o).NeverReady = why
-		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.id(), why)
+		p.warn(finding.UnknownProbePort, o, "", "%s: %s", o.ID(), why)
 	}
 }
 
@@ -275,7 +222,7 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 //   - The port number occurs in the container's command, args or env, or in a ConfigMap of the namespace.
 //   - The container declares no ports.
 //   - The object o is from a live cluster.
-func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
+func (p *Plan) checkProbes(o *untyped.Object, containers []untyped.Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int
 		for _, probe := range []string{"readinessProbe", "livenessProbe", "startupProbe"} {
@@ -286,12 +233,12 @@ func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.Pod
 				}
 			}
 		}
-		if o.live || ports == nil || len(c.List("ports")) == 0 {
+		if o.Live || ports == nil || len(c.List("ports")) == 0 {
 			continue
 		}
 		settings := fmt.Sprint(c["command"], c["args"], c["env"])
 		for _, configMap := range p.ofKind("ConfigMap", "") {
-			if configMap.namespace == o.namespace {
+			if configMap.Namespace == o.Namespace {
 				settings += fmt.Sprint(configMap.Map("data"))
 			}
 		}
@@ -299,19 +246,10 @@ func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.Pod
 		for _, n := range ports {
 			if !slices.Contains(numbers, strconv.Itoa(n)) {
 				p.warn(finding.UndeclaredProbe, o, "", "%s: a probe uses port %d, and container %q declares only "+
-					"other ports", o.id(), n, c.Text("name"))
+					"other ports", o.ID(), n, c.Text("name"))
 			}
 		}
 	}
 }
 
 var protocols = []string{"TCP", "UDP", "SCTP"}
-
-func selects(selector, labels Fields) bool {
-	for key := range selector {
-		if _, ok := labels[key]; !ok || labels.Text(key) != selector.Text(key) {
-			return false
-		}
-	}
-	return true
-}

@@ -3,6 +3,7 @@ package plan
 import (
 	"net/netip"
 
+	"towtank/internal/try/plan/needs"
 	"towtank/internal/try/policy"
 )
 
@@ -18,12 +19,7 @@ type World struct {
 	APIServerIPs []netip.Addr
 	// Foreign lists the policies that only other network plugins enforce.
 	Foreign []Foreign
-	// Needs are the Services that containers are configured to connect to.
-	Needs []Need
-	// Hosts are the other host names with a dot, and the IP addresses, that containers are configured to use.
-	Hosts []Need
-	// Dangling are the configured names that look like Service names, but match no Service in the input.
-	Dangling []Need
+	needs.Found
 	Monitors []Monitor
 	// UsesTCPForDNS is set if any Workload sends its DNS queries over TCP.
 	UsesTCPForDNS bool
@@ -63,19 +59,4 @@ type Foreign struct {
 	Computed []*policy.Policy
 	// MaySelect reports whether the policy may apply to a Pod. It returns true whenever that cannot be ruled out.
 	MaySelect func(namespace string, namespaceLabels, podLabels map[string]string) bool
-}
-
-// Need is a Service or host that a container is configured to connect to. The name was found in the container's env,
-// command, args or ConfigMaps.
-type Need struct {
-	// These are the ID of the Pod or workload, and the path of the field that names the destination. Plan.Where accepts
-	// them.
-	WorkloadID, Field  string
-	Namespace, Service string
-	// Host is set instead of Service if the destination is not a Service of the input.
-	Host string
-	// Port is 0 if none is named.
-	Port int
-	// Source describes where the name was found, as in "env CART_ADDR". It never contains the setting's value.
-	Source string
 }

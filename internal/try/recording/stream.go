@@ -28,14 +28,11 @@ type fileProgress struct {
 // open returns a reader for the text of f. It decompresses gzip and converts UTF-16.
 func (f File) open() (io.Reader, error) {
 	in := bufio.NewReader(cmp.Or[io.Reader](f.Stream, bytes.NewReader(f.Data)))
-	switch start, _ := in.Peek(4); { // the next read reports an error
-	case bytes.HasPrefix(start, []byte{0x1f, 0x8b}):
-		return gzip.NewReader(in)
-	case bytes.IndexByte(start, 0) >= 0:
-		data, err := manifest.All(in)
-		return bytes.NewReader(manifest.Text(data)), err
+	if start, _ := in.Peek(2); !bytes.Equal(start, []byte{0x1f, 0x8b}) { // the next read reports an error
+		return manifest.NewTextReader(in), nil
 	}
-	return in, nil
+	unpacked, err := gzip.NewReader(in)
+	return manifest.NewTextReader(unpacked), err
 }
 
 // readFile adds the records of one file to the recording. It reads the file in chunks of whole lines, and returns an

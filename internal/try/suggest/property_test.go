@@ -178,7 +178,7 @@ func (w *world) judge(t *testing.T, text []byte) func(connection) bool {
 		}
 		for _, list := range lists {
 			for i := range list {
-				list[i].Protocol = ptr.To(ptr.Deref(list[i].Protocol, corev1.ProtocolTCP))
+				list[i].Protocol = new(ptr.Deref(list[i].Protocol, corev1.ProtocolTCP))
 			}
 		}
 		api[kube.KindNetworkPolicy] = append(api[kube.KindNetworkPolicy], p)

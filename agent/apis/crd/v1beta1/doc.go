@@ -3,4 +3,8 @@
 // manifests written for Antrea work unchanged. The Go types are Towtank's own.
 //
 // All kinds are cluster-scoped.
+//
+// +kubebuilder:object:generate=true
 package v1beta1
+
+//go:generate go run sigs.k8s.io/controller-tools/cmd/controller-gen@v0.23.0 object paths=.

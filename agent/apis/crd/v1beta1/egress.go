@@ -11,6 +11,8 @@ import (
 )
 
 // Egress sets the source IP address with which the traffic of the selected Pods leaves the cluster.
+//
+// +kubebuilder:object:root=true
 type Egress struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -235,6 +237,8 @@ type EgressCondition struct {
 }
 
 // EgressList is a list of Egresses.
+//
+// +kubebuilder:object:root=true
 type EgressList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`

@@ -4,12 +4,13 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 )
 
 // EgressGroup lists the Pods that the Egress of the same name applies to, as computed by the controller. Agents with
 // membership=egressgroup read it instead of evaluating the selectors. In Antrea, this is an internal type served by its
 // controller; in Towtank, it is a custom resource owned by the Egress.
+//
+// +kubebuilder:object:root=true
 type EgressGroup struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -41,55 +42,11 @@ func (g *EgressGroup) Of(e *Egress) bool {
 }
 
 // EgressGroupList is a list of EgressGroups.
+//
+// +kubebuilder:object:root=true
 type EgressGroupList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`
 
 	Items []EgressGroup `json:"items"`
-}
-
-// DeepCopyInto copies the receiver into out.
-func (g *EgressGroup) DeepCopyInto(out *EgressGroup) {
-	*out = *g
-	g.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
-	out.GroupMembers = slices.Clone(g.GroupMembers)
-}
-
-// DeepCopy returns a copy that shares nothing with the receiver.
-func (g *EgressGroup) DeepCopy() *EgressGroup {
-	if g == nil {
-		return nil
-	}
-	out := new(EgressGroup)
-	g.DeepCopyInto(out)
-	return out
-}
-
-func (g *EgressGroup) DeepCopyObject() runtime.Object {
-	if g == nil {
-		return nil
-	}
-	return g.DeepCopy()
-}
-
-// DeepCopyInto copies the receiver into out.
-func (l *EgressGroupList) DeepCopyInto(out *EgressGroupList) {
-	*out = *l
-	l.ListMeta.DeepCopyInto(&out.ListMeta)
-	if l.Items == nil {
-		return
-	}
-	out.Items = make([]EgressGroup, len(l.Items))
-	for i := range l.Items {
-		l.Items[i].DeepCopyInto(&out.Items[i])
-	}
-}
-
-func (l *EgressGroupList) DeepCopyObject() runtime.Object {
-	if l == nil {
-		return nil
-	}
-	out := new(EgressGroupList)
-	l.DeepCopyInto(out)
-	return out
 }

@@ -3,6 +3,8 @@ package v1beta1
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 // ExternalIPPool is a set of addresses for Egresses and LoadBalancer Services, and the nodes that may hold them.
+//
+// +kubebuilder:object:root=true
 type ExternalIPPool struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -66,6 +68,8 @@ type ExternalIPPoolUsage struct {
 }
 
 // ExternalIPPoolList is a list of ExternalIPPools.
+//
+// +kubebuilder:object:root=true
 type ExternalIPPoolList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`

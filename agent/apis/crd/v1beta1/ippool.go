@@ -13,6 +13,8 @@ const (
 
 // IPPool is a set of addresses for Pods. Its status records the allocations. An agent allocates an address by updating
 // the status, so if two agents pick the same address, one of them gets a conflict.
+//
+// +kubebuilder:object:root=true
 type IPPool struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -85,6 +87,8 @@ type StatefulSetOwner struct {
 }
 
 // IPPoolList is a list of IPPools.
+//
+// +kubebuilder:object:root=true
 type IPPoolList struct {
 	metav1.TypeMeta `json:",inline"`
 	metav1.ListMeta `json:"metadata,omitempty"`

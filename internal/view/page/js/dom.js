@@ -45,3 +45,9 @@ export function yaml(value, indent = "") {
     return `${indent}${key}:\n${yaml(v, Array.isArray(v) ? indent : indent + "  ")}`;
   }).join("");
 }
+
+// toast shows a message for a moment.
+export function toast(text) {
+  byId("toast").textContent = text;
+  setTimeout(() => { byId("toast").textContent = ""; }, 3500);
+}

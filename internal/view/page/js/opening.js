@@ -1,11 +1,12 @@
 // Opens a scenario: from a link, the gallery, pasted manifests, a report, or the cluster of towtank serve.
-import { el, byId, fill } from "./dom.js";
+import { el, byId, fill, toast } from "./dom.js";
 import { recorded } from "./tank.js";
 import { toLink, fromLink } from "./link.js";
 import { sortOf } from "./frames.js";
 import { clearWay } from "./board.js";
 import { learn } from "./hint.js";
 import { offerPasting } from "./paste.js";
+import { served, isLive, showLive } from "./live.js";
 import { page, tank, editor, reach } from "./state.js";
 import { run, show, stale, table, problems, verdict, forgetRuns } from "./running.js";
 import { pause, ticks, goTo, answer, showShown } from "./stage.js";
@@ -53,11 +54,6 @@ byId("share").onclick = async () => {
   const copied = await navigator.clipboard?.writeText(link).then(() => true, () => false);
   toast(copied ? "Copied. Whoever opens the link sees the same run." : "The link is in the address bar.");
 };
-
-function toast(text) {
-  byId("toast").textContent = text;
-  setTimeout(() => { byId("toast").textContent = ""; }, 3500);
-}
 
 offerPasting((asked) => tank.ask(asked), load);
 
@@ -121,30 +117,6 @@ function openReport(runs) {
 }
 
 /* The cluster of towtank serve */
-
-// served has the last version of the cluster that was shown, and why the server does not answer.
-const served = { source: null, faults: [], failure: "" };
-export const isLive = () => served.source !== null && page.source === served.source;
-
-export function showLive() {
-  if (!globalThis.towtankFollows) return;
-  const [text, back] = byId("live").children;
-  const faults = served.faults.length > 0 ? ` Faults: ${served.faults.join("; ")}. Map and Table do not include them.` : "";
-  byId("live").hidden = false;
-  byId("live").classList.toggle("off", !isLive() || served.failure !== "");
-  back.hidden = isLive() || served.source === null;
-  back.onclick = () => { load(served); showLive(); };
-  if (served.failure) text.textContent = `Not live: towtank serve does not answer (${served.failure}).`;
-  else if (isLive()) text.textContent = `Live: the page follows the cluster, and its buttons act on the cluster.${faults}`;
-  else text.textContent = served.source === null ? "Connecting to the cluster …" : "Not live: this is a copy, and nothing here changes the cluster.";
-}
-
-// actLive has the cluster do steps. Time passes there by itself.
-export async function actLive(lines) {
-  const body = lines.filter((line) => !/^(settle|advance)\b/.test(line)).join("\n");
-  const answer = await fetch(`fault${location.search}`, { method: "POST", body }).catch((e) => new Response(e.message, { status: 503 }));
-  toast(answer.ok ? `Done in the cluster: ${body}` : await answer.text());
-}
 
 // followCluster shows the cluster whenever it changes, but not over what the user has edited or chosen.
 async function followCluster() {

@@ -6,7 +6,8 @@ import { clearWay } from "./board.js";
 import { shortfall } from "./table.js";
 import { page, tank, editor, reach } from "./state.js";
 import { pause, ticks, goTo, goToLine, play, answer } from "./stage.js";
-import { showLive, isLive, actLive } from "./opening.js";
+import { showLive, isLive, actLive } from "./live.js";
+import { reasonOf } from "./wording.js";
 
 let busy = false;
 let again = false;
@@ -157,15 +158,6 @@ function annotate() {
   problems(list, lines);
 }
 
-// sentence makes one of a reason. Names of Pods and nodes stay as they are, and a flow is shown on the packet's way.
-export const sentence = (s) => s.replace(/ \((table|end|group)\b[^]*\)$/, "").replace(/^(no|the|want|connection) /, (w) => w[0].toUpperCase() + w.slice(1)).replace(/[^.?!]$/, "$&.");
-
-// reasonOf says why a step failed: what was wanted, unless one packet was lost, and why it went as it did.
-function reasonOf(step) {
-  const detail = (step.detail ?? "").split("\n")[0];
-  return [(!step.why || step.got.verdict === "ok" || !step.got.verdict) && detail, step.why].filter(Boolean).map(sentence).join(" ");
-}
-
 export function problems(list, lines = new Map()) {
   editor.annotate({ errors: list, lines });
   const most = 30;
@@ -176,8 +168,6 @@ export function problems(list, lines = new Map()) {
   ...(list.length > most ? [el("li", {}, `and ${list.length - most} more`)] : []));
   if (!page.run && list.length > 0) fill(byId("board"), el("p", { class: "empty" }, el("b", {}, "It does not run yet"), "The scenario has a mistake: see below its text."));
 }
-
-export const failure = (step) => `Line ${step.line} failed: ${reasonOf(step)}`;
 
 /* What one does becomes lines of the scenario */
 

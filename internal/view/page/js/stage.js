@@ -4,8 +4,8 @@ import { gapsOf, movesOf, thingsAt, sortOf } from "./frames.js";
 import { stopsOf } from "./way.js";
 import { drawBoard, showWay, clearWay, mark, reveal, onResize } from "./board.js";
 import { showThing, showPacket, showNothing } from "./details.js";
-import { page, tank, editor, reach } from "./state.js";
-import { sentence, failure, act } from "./running.js";
+import { page, tank, editor, reach, handlers } from "./state.js";
+import { sentence, failure } from "./wording.js";
 
 /* Time */
 
@@ -195,7 +195,7 @@ export function showShown() {
     ]);
     return;
   }
-  showThing(t, page.things, { pick, act: tank.runs ? null : act, dump: tank.runs ? null : dump, close: putAway, sending: page.from?.id === t.id && !tank.runs });
+  showThing(t, page.things, { pick, act: tank.runs ? null : handlers.act, dump: tank.runs ? null : dump, close: putAway, sending: page.from?.id === t.id && !tank.runs });
 }
 
 export function answer(packet, text) {
@@ -250,7 +250,7 @@ export function follow(packet) {
   else answer(packet);
   if (reach.view === "cluster") showWay(stops, packet, services);
   showPacket(packet, stops, page.things, {
-    pick, draw: reach.view === "cluster" ? null : () => reach.open("cluster"), keep: packet.step < 0 && !tank.runs ? () => act(`probe ${packet.from} -> ${packet.to} expect ${packet.verdict}`) : null,
+    pick, draw: reach.view === "cluster" ? null : () => reach.open("cluster"), keep: packet.step < 0 && !tank.runs ? () => handlers.act(`probe ${packet.from} -> ${packet.to} expect ${packet.verdict}`) : null,
   });
   // Who types stays where they are.
   if (!document.activeElement?.matches("#source, #seed")) reveal((stops.find((s) => s.bad) ?? stops.findLast((s) => !s.back))?.id, stops[0]?.id);

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"towtank/lib/lists"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 )
@@ -60,7 +61,7 @@ func (c *Checker) checkProgramObjects(n *sim.Node, foreignObjects map[string]boo
 	if c.recordOf(n).mayRemoveKubeProxy {
 		missing = WithoutRemovedKubeProxy(missing, slices.Sorted(maps.Keys(foreignObjects)))
 	}
-	gone := Changes(missing, nil)
+	gone := lists.Changes(missing, nil)
 	if len(gone) > 0 && p.handVersion != n.HandVersion() {
 		c.judge.Record(foreignRule, invariant.NotJudged(invariant.TypedCommand))
 	} else if len(gone) > 0 {

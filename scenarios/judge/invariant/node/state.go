@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/lib/lists"
 	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -150,7 +151,7 @@ func (c *Checker) judgeForeign(n *sim.Node) invariant.Verdict {
 	case slices.Equal(before.foreign, now):
 		return invariant.Decide(nil)
 	}
-	changes := Changes(before.foreign, now)
+	changes := lists.Changes(before.foreign, now)
 	if len(changes) == 0 {
 		changes = append(changes, "they are in another order")
 	}
@@ -249,5 +250,5 @@ func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
 	if slices.Equal(want, have) {
 		return nil
 	}
-	return Changes(want, have)
+	return lists.Changes(want, have)
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"slices"
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -77,20 +76,4 @@ func portOf(a openflow.Action) (uint32, bool) {
 		}
 	}
 	return 0, false
-}
-
-// Changes compares two lists of lines. It returns each line that is only in oldLines with the prefix "gone:", and each
-// line that is only in newLines with the prefix "new:".
-func Changes(oldLines, newLines []string) (out []string) {
-	for _, l := range oldLines {
-		if !slices.Contains(newLines, l) {
-			out = append(out, "gone: "+l)
-		}
-	}
-	for _, l := range newLines {
-		if !slices.Contains(oldLines, l) {
-			out = append(out, "new:  "+l)
-		}
-	}
-	return out
 }
