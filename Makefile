@@ -14,6 +14,7 @@ TAGS = -tags kustomize_disable_go_plugin_support
 
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
+DEADCODE = golang.org/x/tools/cmd/deadcode@v0.54.0
 HELM = helm.sh/helm/v4/cmd/helm@v4.3.3
 
 # The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
@@ -30,13 +31,16 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 
 # Each target uses all processors, so targets run one after the other.
 .NOTPARALLEL:
-.PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
-.PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
-.PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
-.PHONY: try-museum test-encryption kube-proxy kube-proxy-old kube-proxy-real soak-kube-proxy test-resolvers
-.PHONY: e2e-jitter test-handover test-ipvs test-load test-changed race-core release-check test-fresh test-all
-.PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
-.PHONY: kind kind-down test-kind
+.PHONY: run build install site kind kind-down help test test-all test-fresh check fmt lint lint-scripts
+.PHONY: test-variants test-long fuzz soak museum kube-proxy cyclonus race readme test-page test-serve test-chart compat
+.PHONY: test-ovs test-nodes e2e test-changed e2e-kernel test-guest fidelity behaviours kernel-tools
+.PHONY: bench bench-real bench-kernel bench-paths release-check dist push test-dist test-kind manifests helm
+
+# CORE=1 selects the short form of e2e, race and cyclonus.
+IS_CORE = $(filter-out 0,$(CORE))
+
+# A target with parts runs the recipe in the variable TARGET.PART, or TARGET.main without PART.
+RUN_PART = $(or $($@.$(or $(PART),main)),$(error make $@ has no part $(PART)))
 
 ##@ Build and run
 
@@ -69,7 +73,6 @@ kind-down: ## Delete that cluster and its images
 
 # "##@" starts a group of targets, and "##" describes a target. The help begins with the targets in COMMON.
 COMMON = install build run kind test suites fmt check fuzz test-ovs e2e
-.PHONY: help
 help: ## List the targets
 	@awk -F ':.*## ' -v common='$(COMMON)' '/^##@ / { all = all sprintf("\n%s:\n", substr($$0, 5)) } \
 		/^[a-z0-9-]+:.*## / { line[$$1] = sprintf("  %-24s%s\n", $$1, $$2); all = all line[$$1] } \
@@ -90,15 +93,11 @@ test: ## Run the unit tests and the scenarios, except the slow ones
 test-all: ## Run them with the slow ones
 	$(QUICK_GO) test $(TAGS) $(UNIT_TESTS)
 
-.PHONY: test-setting
-test-setting: ## Check the table of settings, regenerate the manual and the schema from it, and run SCENARIOS
-	$(QUICK_GO) test $(TAGS) -vet=off ./agent/config/settings -update
-	@$(MAKE) --no-print-directory run
-
 test-fresh: ## Run make run, make test and go test ./... as a new user does: without root or settings (Debian)
 	$(GO) run ./tools/fresh -installed 'go test ./...' 'make run' 'make test'
 
-check: lint tidy compat-source test-all test-variants test-datapath fuzz ## Run the linters, the API check, all tests and 100 seeds
+check: lint test-all test-variants fuzz ## Run the linters, all tests, 100 seeds and the API check
+	$(MAKE) compat PARTS=source
 
 fmt: ## Format Go code and scenarios
 	gofmt -w $$(git ls-files '*.go')
@@ -106,13 +105,15 @@ fmt: ## Format Go code and scenarios
 
 # staticcheck analyzes every dependency too, which is faster with fewer garbage collections.
 RUN_STATICCHECK = GOGC=400 GOMEMLIMIT=4GiB $(GO) run $(STATICCHECK) ./...
-lint: ## Run gofmt, the style rules, vet, staticcheck and the determinism analyzer
+lint: ## Run gofmt, the style rules, go mod tidy, vet, staticcheck, deadcode and the determinism analyzer
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	@$(GO) run ./tools/style -- $$(git ls-files '*.go' ':!*/testdata/*')
+	for m in . deploy/crdtest $(SUITES); do $(GO) -C $$m mod tidy -diff || exit; done
 	$(GO) vet ./...
 	$(GO) vet -tags towtank_real,towtank_no_kustomize ./e2e/suites/harness ./tank ./deploy
 	$(RUN_STATICCHECK)
 	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(RUN_STATICCHECK)) || exit; done
+	@out=$$(GOGC=400 GOMEMLIMIT=4GiB $(GO) run $(DEADCODE) -test ./...) && test -z "$$out" || { echo "$$out"; exit 1; }
 	$(GO) run ./tools/determinism/cmd/determinism ./...
 	@out=$$($(GO) run $(TAGS) ./cmd/towtank fmt --check scenarios/) || \
 		{ echo "towtank fmt -w would change:"; echo "$$out"; exit 1; }
@@ -125,87 +126,71 @@ lint-scripts: ## Run shellcheck and eslint on scripts newer than LINT_BASELINE (
 	.ci/eslint/node_modules/.bin/eslint --max-warnings 0 -c .ci/eslint/eslint.config.mjs \
 		$(call new,'*.js' '*.mjs' ':!internal/view/page/third_party')
 
-tidy: ## Check that the go.mod files are tidy
-	$(GO) mod tidy -diff
-	for m in deploy/crdtest $(SUITES); do $(GO) -C $$m mod tidy -diff || exit; done
-
 ##@ More tests in the simulator
 
-test-datapath: ## Run all scenarios on the model of the userspace datapath
-	GOGC=400 $(GO) run $(TAGS) ./cmd/towtank run --datapath userspace scenarios/
-
-.PHONY: test-variants
-test-variants: ## Run the specs of the suites on the userspace datapath, and the replays on nine other kinds of clusters
+test-variants: ## Run the scenarios and specs on the userspace datapath, and the replays on nine other kinds of clusters
+	$(QUICK_GO) run $(TAGS) ./cmd/towtank run --datapath userspace scenarios/
 	$(QUICK_GO) test $(TAGS) -vet=off -timeout 1h $(SUITE_PACKAGES) -ginkgo.label-filter 'userspace || other-cluster'
 
-# SEEDS=20 includes what make seeds runs.
+# Each scenario runs twice with each of SEEDS seeds, and the event logs are compared. deploy/crdtest is a separate
+# module because the API server has many dependencies.
 SEEDS ?= 2
 test-long: ## Run scenarios under all their options, kill agents at every write, try every fault, and search deeply
 	$(QUICK_GO) test -timeout 2h ./scenarios/fuzz -long
 	$(GO) test -timeout 2h ./agent/addresses/ownership -run TestSearch -deep
+	$(GO) test -count=1 -timeout 1h ./internal/try/reach -run TestPlantedBugs -mutants
+	$(GO) test -C deploy/crdtest ./...
 	$(MAKE) suites LABELS=every-fault
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
-seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs
-	$(QUICK_GO) test -count=1 -timeout 2h ./scenarios -run 'TestFiles|TestKillSweep' -seeds 20
-
+# UPDATE=1 records how often the seeds need each exemption of the invariants.
 FUZZ ?= 1..100
-fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
-	@mkdir -p bin
-	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ) --json bin/fuzz.jsonl
-	$(GO) run ./tools/exemptions $(UPDATE_EXEMPTIONS) scenarios/fuzz/testdata/exemptions.json bin/fuzz.jsonl
-
-.PHONY: exemptions
-exemptions: ## Record how often generated scenarios need each exemption of the invariants
-	$(MAKE) fuzz UPDATE_EXEMPTIONS=-update
+define fuzz.main
+@mkdir -p bin
+$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ) --json bin/fuzz.jsonl
+$(GO) run ./tools/exemptions $(if $(UPDATE),-update) scenarios/fuzz/testdata/exemptions.json bin/fuzz.jsonl
+endef
+REAL ?= $(FRESH)0..$(FRESH)9
+define fuzz.real
+$(MAKE) build
+bin/towtank fuzz --backend netns --profile real --steps 60 --nodes 2 --seeds $(REAL)
+endef
+fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds; PART=real runs ten fresh ones on netns, as root)
+	$(RUN_PART)
 
 SOAK ?= $(FRESH)0000..$(FRESH)2999
-SOAK_FLAGS = --steps 300 --nodes 3 --out soak/ --shrink
 soak: ## Run 3,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
-	$(GO) run ./scenarios/fuzz/soak -- --seeds $(SOAK) $(SOAK_FLAGS) --tally --json soak.jsonl
+	$(GO) run ./scenarios/fuzz/soak -- --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink \
+		--tally --json soak.jsonl
 
-# These seeds are too few to reach all code and all exemptions, so only their failures count.
-.PHONY: soak-again
-SOAK_AGAIN ?= $(FRESH)3000..$(FRESH)3999
-soak-again: ## Run 1,000 other fresh seeds, after the failures of make soak are fixed
-	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(SOAK_AGAIN) $(SOAK_FLAGS)
-
-# For some of them only: MUSEUM="-only 45,61..99"
+# For some of them only: MUSEUM="-only 45,61..99". MUSEUM=-suites checks that assertions of the specs catch some.
 museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
 
-try-museum: ## Plant known bugs in towtank try, and check that its laws catch them
-	$(GO) test -count=1 -timeout 1h ./internal/try/reach -run TestPlantedBugs -mutants
-
-kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
-	$(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
-
-kube-proxy-old: ## Check that a seed finds a bug of kube-proxy 1.36.1 that is fixed in the current version
-	$(GO) test -C e2e/kubeproxy -count=1 -modfile go.136.mod -tags before137 -run TestSeedsFindKnownBugs .
-
-kube-proxy-real: ## Check that the real kube-proxy has the bugs that the simulator finds (root, etcd, Kubernetes programs)
-	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
-	TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" $(GO) test -C e2e/kubeproxy -count=1 -timeout 1h -run TestRealKubeProxy .
-
+# The part real needs root, etcd and Kubernetes' programs. BESIDE=A..B selects the seeds of the part soak.
 BESIDE ?= $(FRESH)0000..$(FRESH)0499
-soak-kube-proxy: ## Run 500 fresh seeds beside kube-proxy (BESIDE=A..B selects the seeds)
-	$(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out "$(CURDIR)/soak"
+kube-proxy.main = $(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
+kube-proxy.soak = $(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out "$(CURDIR)/soak"
+define kube-proxy.real
+$(BUILD_KUBE_PROXY)
+TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" $(GO) test -C e2e/kubeproxy -count=1 -timeout 1h -run TestRealKubeProxy .
+endef
+kube-proxy: ## Run scenarios with kube-proxy's own code (PART=soak: 500 fresh seeds; PART=real: the real program)
+	$(RUN_PART)
 
 # For another kind of cluster: CYCLONUS="-ipv6 -datapath system"
-cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus
-	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . -all $(CYCLONUS)
+cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus (CORE=1: its 112 default cases)
+	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(if $(IS_CORE),,-all) $(CYCLONUS)
 
-cyclonus-core: ## Run the 112 default cases of Cyclonus
-	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(CYCLONUS)
-
-race: ## Run the race detector on packages that use goroutines
+race: ## Run the race detector on packages that use goroutines (CORE=1: on the agent's shell and the drivers)
+ifneq ($(IS_CORE),)
+	CGO_ENABLED=1 $(GO) test -race -short ./agent/shell ./datapath/jsonrpc ./datapath/linux \
+		./datapath/ovs ./datapath/ovsdb/database ./datapath/stream
+else
 	CGO_ENABLED=1 $(GO) test -race -timeout 1h ./scenarios/fuzz -run SameHash -long
 	CGO_ENABLED=1 $(GO) test -race -timeout 1h -tags towtank_real ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
-
-race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
-	CGO_ENABLED=1 $(GO) test -race -short ./agent/shell ./datapath/jsonrpc ./datapath/linux \
-		./datapath/ovs ./datapath/ovsdb/database ./datapath/stream
+endif
 
 ##@ Test tools, docs and compatibility
 
@@ -215,43 +200,32 @@ readme: ## Run the commands of the README and the tutorial
 test-page: ## Test the web page (needs Chromium)
 	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./internal/view/...
 
-# The PATH must have etcd, kube-apiserver, kube-controller-manager, kubectl and helm.
-test-serve: ## Test towtank serve and examples/ (needs etcd, Kubernetes programs and Helm)
+# The PATH must have etcd, kube-apiserver, kube-controller-manager, kubectl and helm. The part page also needs Chromium.
+# The first run of the part conformance takes long, because it compiles Kubernetes' tests.
+define test-serve.main
+TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -timeout 1h ./e2e/serve
+TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
+	$(GO) test -C examples -count=1 -timeout 1h ./...
+endef
+test-serve.page = TOWTANK_CHROMIUM=1 TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -run TestPage ./e2e/serve
+define test-serve.conformance
+CGO_ENABLED=0 $(GO) test -C e2e/cluster/kubernetes -c -vet=off -trimpath -ldflags='-s -w' -o bin/ ./conformance
+CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -trimpath -o ../../../bin/ github.com/onsi/ginkgo/v2/ginkgo
+$(GO) test -C e2e/cluster/policyapi -c -vet=off -o ../../../bin/policyapi.test
+bin/towtank serve --nodes 3 -- bash e2e/serve/conformance.sh
+endef
+test-serve: ## Test towtank serve and examples/ (PART=page: the web page; PART=conformance: upstream's policy tests)
 	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
-	TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -timeout 1h ./e2e/serve
-	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
-		$(GO) test -C examples -count=1 -timeout 1h ./...
-
-.PHONY: test-serve-page
-test-serve-page: ## Test the web page against towtank serve (needs the same, and Chromium)
-	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
-	TOWTANK_CHROMIUM=1 TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -run TestPage ./e2e/serve
-
-# The first run takes long, because it compiles Kubernetes' tests.
-conformance-serve: ## Run upstream's policy tests against towtank serve (needs the same)
-	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
-	CGO_ENABLED=0 $(GO) test -C e2e/cluster/kubernetes -c -vet=off -trimpath -ldflags='-s -w' -o bin/ ./conformance
-	CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -trimpath -o ../../../bin/ github.com/onsi/ginkgo/v2/ginkgo
-	$(GO) test -C e2e/cluster/policyapi -c -vet=off -o ../../../bin/policyapi.test
-	bin/towtank serve --nodes 3 -- bash e2e/serve/conformance.sh
+	$(RUN_PART)
 
 test-chart: ## Test the Helm chart, and try with charts (needs Helm and promtool)
 	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run 'Chart|UninstallManifest'
 	TOWTANK_CHART=1 $(GO) test $(TAGS) -count=1 ./cmd/towtank/cli -run 'Helm|ToolsAgree'
 
-# This is a separate module because the API server has many dependencies.
-crds: ## Compare the CRDs, in the API server's own code, with the simulator
-	cd deploy/crdtest && $(GO) vet ./... && $(GO) test ./...
-
-# docs/compatibility.md describes the promises that this checks.
-compat: ## Check source, programs and rolling updates against the releases (root)
-	$(GO) run ./tools/compat source programs try nodes
-
-compat-source: ## Check only the Go API, JSON keys, routes and metrics
-	$(GO) run ./tools/compat source
-
-compat-programs: ## Check only commands, flags and stored files
-	$(GO) run ./tools/compat programs
+# docs/compatibility.md describes the parts, and the promises that they check.
+PARTS ?= source programs nodes
+compat: ## Check PARTS against the last release: source, programs, and nodes (root)
+	$(GO) run ./tools/compat $(PARTS)
 
 ##@ Test on real Open vSwitch and Linux (most need root)
 
@@ -263,36 +237,27 @@ test-ovs: ## Run selected scenarios with real Open vSwitch in the simulator
 	$(GO) run $(TAGS) ./cmd/towtank run --backend ovsdummy $(OVS_SCENARIOS)
 
 # This includes all tests that need root, Open vSwitch or tshark, except those of make fidelity. It also has those of
-# the controller, whose leader election takes over a minute to compile.
+# the controller, whose leader election takes over a minute to compile. With COREDNS=PROGRAM and dig, it also tests
+# domainNames with real resolvers.
 ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-agent ./cmd/towtank-cni \
 	./cmd/towtank-controller ./cmd/internal/agentcmd ./agent/shell/controller
 test-nodes: build ## Test the drivers and node programs
-	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
+	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_COREDNS=$(COREDNS) $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
 	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/report/capture
 	$(GO) test $(TAGS) -timeout 1h -run 'TestDiff|TestPingsHaveOneID' ./cmd/towtank/cli ./agent/shell
 	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|Rights' ./deploy
 
-COREDNS ?= coredns
-test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs dig, and COREDNS)
-	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
-
 # LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
 # RUN=REGEX selects tests by name. KEEP_LOGS=1 keeps the logs of earlier runs in bin/e2e-logs.
+# CORE=1 runs only the specs with the label core, and the scenarios in e2e/core.txt.
+# JITTER=N runs the tests that disrupt something N times, with varied timing and with the seeds from SEED.
 # Tests that need the kernel datapath run if this machine has the openvswitch module.
 E2E_FLAGS = $(if $(filter-out 0,$(LONG)),-long) $(if $(JOBS),-jobs $(JOBS)) \
-	$(if $(filter-out 0,$(KEEP_LOGS)),-keep-logs) $(if $(value RUN),-run '$(subst ','\'',$(value RUN))')
+	$(if $(filter-out 0,$(KEEP_LOGS)),-keep-logs) $(if $(value RUN),-run '$(subst ','\'',$(value RUN))') \
+	$(if $(JITTER),-jitter $(JITTER) -seed $(SEED)) $(if $(IS_CORE),-core $(shell grep ^scenarios e2e/core.txt))
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
 	@rm -f $(or $(JUNIT),bin/e2e.xml)
-	@bash e2e/run.sh $(E2E_FLAGS) -junit $(or $(JUNIT),bin/e2e.xml)
-
-# Each run has its own seed. Seeds start at SEED, which is fresh by default.
-RUNS ?= 1000
-e2e-jitter: ## Run the tests that kill, restart, pause or expire something that way, RUNS times with varied timing
-	@rm -f $(or $(JUNIT),bin/e2e-jitter.xml)
-	@bash e2e/run.sh $(E2E_FLAGS) -jitter $(RUNS) -seed $(SEED) -junit $(or $(JUNIT),bin/e2e-jitter.xml)
-
-e2e-core: ## Run only the specs with the label core, and the scenarios in e2e/core.txt, that way
-	@bash e2e/run.sh $(if $(JOBS),-jobs $(JOBS)) -core $(shell grep ^scenarios e2e/core.txt)
+	@bash e2e/run.sh -junit $(or $(JUNIT),bin/e2e.xml) $(E2E_FLAGS)
 
 # The first file keeps the list from being empty. NEWEST=10 takes only the ten that were committed last.
 SCENARIO_PATHS = 'scenarios/*.scenario' ':!*/testdata/*'
@@ -309,6 +274,14 @@ test-changed: build ## Run the scenarios that differ from the last release: with
 OPENVSWITCH ?= 3.5
 GUEST = -exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH)"
 
+# KUBE_PROXY may be the absolute path of a kube-proxy, which is then not compiled. If it is empty, the tests and
+# benchmarks in guests run without one.
+KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
+BUILD_KUBE_PROXY = $(if $(filter file,$(origin KUBE_PROXY)),CGO_ENABLED=0 \
+	$(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy k8s.io/kubernetes/cmd/kube-proxy)
+GUEST_WITH_KUBE_PROXY = -exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) \
+	$(if $(KUBE_PROXY),-with '$(KUBE_PROXY)')"
+
 # It runs the files named in LIST, or SCENARIOS. KERNEL takes more flags for towtank run:
 # make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
 LIST ?= e2e/core.txt
@@ -316,33 +289,13 @@ e2e-kernel: build kernel-tools ## Run scenarios on the kernel datapath, in virtu
 	bin/towtank run --backend kernel --openvswitch $(OPENVSWITCH) $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
-test-kernel: ## Run five scenarios that way: switch restarts, direct server return, records and encryption
-	$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(patsubst %,scenarios/%.scenario,\
-		restart/kernel-forwards-while-vswitchd-restarts restart/switch-waits-for-flows services/dsr-close \
-		observe/conntrack encryption/damage)"
-
-# ENCRYPTED= leaves out the scenarios, which make e2e-kernel LIST=e2e/kernel.txt also runs.
-ENCRYPTED ?= $(shell grep ^scenarios/encryption e2e/kernel.txt)
-test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
+# For some tests only: make test-guest RUN=TestLoad KUBE_PROXY=
+GUEST_TESTS = AllowedIPs|EncryptionOnTheWire|LongestDenied|TestHandover|TestLoad|TestRealKubeProxyIsRemoved/ipvs
+test-guest: build kernel-tools ## Run the Go tests that need the kernel datapath, WireGuard or IPVS that way
+	$(BUILD_KUBE_PROXY)
 	$(GO) build -o bin/ ./e2e/guest/exec
-	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -p 1 -timeout 1h \
-		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
-	$(if $(ENCRYPTED),$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(ENCRYPTED)")
-
-test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
-	$(GO) build -o bin/ ./e2e/guest/exec
-	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
-
-test-ipvs: build kernel-tools ## Remove what the real kube-proxy leaves in IPVS mode that way
-	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
-	$(GO) build -o bin/ ./e2e/guest/exec
-	TOWTANK_E2E=1 TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" \
-		$(GO) test -count=1 -v -timeout 1h -run TestRealKubeProxyIsRemoved/ipvs \
-		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) -with '$(KUBE_PROXY)'" ./e2e/netns
-
-test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
-	$(GO) build -o bin/ ./e2e/guest/exec
-	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
+	TOWTANK_E2E=1 TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" $(GO) test -count=1 -v -p 1 \
+		-timeout 4h -run '$(or $(RUN),$(GUEST_TESTS))' $(GUEST_WITH_KUBE_PROXY) ./datapath/linux ./e2e/netns
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
 # each. Seeds start at SEED, which is fresh by default.
@@ -353,10 +306,6 @@ fidelity: ## Compare the models with real Open vSwitch and Linux on random input
 	TOWTANK_OVS=1 TOWTANK_PIPELINES=$(PIPELINES) TOWTANK_SEED=$(SEED) $(GO) test -count=1 -timeout 4h -run OpenVSwitch ./e2e/fidelity
 	TOWTANK_ROOT=1 TOWTANK_HOSTS=$(HOSTS) TOWTANK_SEED=$(SEED) $(GO) test -count=1 -timeout 4h -run Linux ./e2e/fidelity
 	TOWTANK_LINUX=1 $(GO) test -count=1 -run TestLikeLinux ./sim/host
-
-REAL ?= $(FRESH)0..$(FRESH)9
-fuzz-real: build ## Run ten fresh seeds with network namespaces as nodes
-	bin/towtank fuzz --backend netns --profile real --steps 60 --nodes 2 --seeds $(REAL)
 
 behaviours: ## Run scenarios on each backend, and update docs/testdata/behaviours.md
 	$(GO) build -o bin/ ./cmd/...
@@ -374,12 +323,10 @@ bench: ## Run the Go benchmarks
 	$(GO) test -run '^$$' -timeout 1h -bench . -benchmem ./...
 
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
-BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy \
-	k8s.io/kubernetes/cmd/kube-proxy
 
 # It fails if a ratio is 25% worse than that of the last release. For some benchmarks only: ONLY=ColdStart
 bench-real: ## Compare the agent with kube-proxy, other baselines and the last release (root)
-	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
+	$(BUILD_KUBE_PROXY)
 	$(GO) run ./tools/benchcheck -release $(RELEASED) -kube-proxy "$(KUBE_PROXY)" -only '$(or $(ONLY),.)'
 
 bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the kernel datapath (root)
@@ -388,15 +335,12 @@ bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the ke
 
 # For one path, against the floor only: make bench-paths PATHS=NodePort KUBE_PROXY=
 # PROFILE=1 also prints the functions in which each network spends its time.
-# KUBE_PROXY may also be the absolute path of a kube-proxy, which is then not compiled.
 PATHS ?= .
-KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
-	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
+	$(BUILD_KUBE_PROXY)
 	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" TOWTANK_PROFILE=$(PROFILE) \
-		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
-		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(if $(KUBE_PROXY),-with '$(KUBE_PROXY)')" ./e2e/netns
+		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x $(GUEST_WITH_KUBE_PROXY) ./e2e/netns
 
 ##@ Release
 

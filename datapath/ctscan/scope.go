@@ -48,7 +48,7 @@ func (s *Scope) AddAll(other Scope) {
 	if other.all {
 		*s = other
 	}
-	for network := range other.networks { // the result does not depend on the order
+	for network := range other.networks { //determinism:ignore a scope is a set
 		s.Add(network)
 	}
 }

@@ -12,20 +12,21 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/ctscan"
+	"towtank/datapath/stream"
 )
 
 // ScanConntrack is a ctscan.Scanner for the kernel's conntrack table. It reads all zones and IP families in one pass,
 // on a separate thread. With the kernel datapath, the table includes the zones of Open vSwitch.
 func (h *Host) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	h.runInBackground(func() error {
-		if err := scanConntrack(r, &ctscan.Sender{Post: h.cfg.Post, Visit: visit, Closed: h.quit}); err != nil {
+		if err := scanConntrack(r, &stream.ScanSender{Post: h.cfg.Post, Visit: visit, Closed: h.quit}); err != nil {
 			return fmt.Errorf("read conntrack: %w", err)
 		}
 		return nil
 	}, done)
 }
 
-func scanConntrack(r ctscan.Request, out *ctscan.Sender) error {
+func scanConntrack(r ctscan.Request, out *stream.ScanSender) error {
 	var finder *exitFinder // most scans need none
 	defer func() {
 		if finder != nil {

@@ -45,7 +45,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 		}
 	}
 	if !hasWireGuard() {
-		t.Log("this kernel has no WireGuard: the scenarios of make test-encryption read those objects back")
+		t.Log("this kernel has no WireGuard: the scenarios of make test-guest read those objects back")
 		objects = slices.DeleteFunc(objects, func(o datapath.Object) bool { return host.OnLink(o, "towtank-wg") })
 	}
 	if !n.hasVLAN() {

@@ -21,7 +21,7 @@ func hasWireGuard() bool {
 func TestAllowedIPs(t *testing.T) {
 	n := start(t)
 	if !hasWireGuard() {
-		t.Skip("the kernel has no WireGuard: make test-encryption runs this in a guest")
+		t.Skip("the kernel has no WireGuard: make test-guest runs this in a guest")
 	}
 	a := strings.Repeat("a", 42) + "A="
 	b := strings.Repeat("b", 42) + "A="

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"towtank/datapath/ctscan"
+	"towtank/datapath/stream"
 	"towtank/datapath/unixctl"
 )
 
@@ -21,12 +22,12 @@ const zoneTimeout = 2 * time.Minute
 // thread, so use it only for the userspace datapath, whose table has no other interface.
 func (s *Switch) ScanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	go func() {
-		err := s.scanConntrack(r, &ctscan.Sender{Post: s.cfg.Post, Visit: visit, Closed: s.lifetime.Done()})
+		err := s.scanConntrack(r, &stream.ScanSender{Post: s.cfg.Post, Visit: visit, Closed: s.lifetime.Done()})
 		s.cfg.Post(func() { done(err) })
 	}()
 }
 
-func (s *Switch) scanConntrack(r ctscan.Request, out *ctscan.Sender) error {
+func (s *Switch) scanConntrack(r ctscan.Request, out *stream.ScanSender) error {
 	add := func(line []byte) error {
 		if bytes.HasPrefix(line, []byte("tcp,")) {
 			return nil

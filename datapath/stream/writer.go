@@ -1,4 +1,5 @@
-// Package stream provides Writer, a send queue for a connection whose peer may stop reading.
+// Package stream has the queues between the goroutines of a driver and a reader that may be slow: a peer on a
+// connection, or the event loop.
 package stream
 
 import (

@@ -1,7 +1,6 @@
 # The Makefile at the top of the repository includes this file, so paths are relative to the top.
-.PHONY: cluster cluster-down cluster-run cluster-upgrade cluster-diagnose cluster-uninstall conformance
-.PHONY: conformance-all conformance-policies conformance-policy-api bad-days bench-cluster cluster-default-deny
-.PHONY: cluster-kubeadm cluster-kubeadm-shell kubeadm-parts cluster-rollout
+.PHONY: cluster cluster-down cluster-run cluster-test cluster-uninstall cluster-kubeadm bad-days bench-cluster
+.PHONY: conformance conformance-all conformance-policies conformance-policy-api
 
 ##@ A real Kubernetes cluster on this machine (root)
 
@@ -27,20 +26,10 @@ cluster-run: ## Run SCENARIOS in the cluster
 	@e2e/cluster/towtank run --backend cluster --free-addresses 192.168.77.20-192.168.77.199 \
 		$(if $(HAS_CACHE_BUG),$(OTHER_SCENARIOS),$(SCENARIOS))
 
-OPERATOR = TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 1h -v -exec "ip netns exec towtank-control" \
-	./e2e/cluster/operator
-cluster-rollout: helm ## Check that the example charts lose connections in a rollout as the tank predicts
-	$(OPERATOR) -run Rollout
-
-cluster-upgrade: helm ## Create the cluster with the release RELEASED, then upgrade and roll back under traffic
-	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
-	$(OPERATOR) -run Upgrade
-
-cluster-diagnose: ## Break the cluster, and test that check, trace and bundle find the cause
-	$(OPERATOR) -run Diagnose
-
-cluster-default-deny: helm ## Observe an application, suggest and apply policies, and check what they block
-	$(OPERATOR) -run DefaultDeny
+# RUN=Upgrade needs a cluster with the last release: make cluster RELEASE=COMMIT
+cluster-test: helm ## Test rollouts, suggested policies and diagnosis in the cluster, or the tests that RUN selects
+	TOWTANK_CLUSTER=1 $(GO) test -count=1 -timeout 2h -v -exec "ip netns exec towtank-control" ./e2e/cluster/operator \
+		-run '$(or $(RUN),Rollout|DefaultDeny|Diagnose)'
 
 cluster-uninstall: helm ## Uninstall Towtank as documented, and check that the nodes are clean
 	@bash e2e/cluster/uninstall.sh
@@ -48,16 +37,13 @@ cluster-uninstall: helm ## Uninstall Towtank as documented, and check that the n
 # .ci/run installs Kubernetes' programs in the cache.
 CACHE = $(or $(TOWTANK_CACHE),/var/cache/towtank)
 KUBEADM = env PATH="$(KUBERNETES)$(if $(KUBERNETES),:)$$PATH:$(CACHE)/conda/bin"
-cluster-kubeadm: kubeadm-parts ## Install, test, upgrade and uninstall the chart on kubeadm, in virtual machines
-	$(KUBEADM) $(GO) test -count=1 -timeout 3h -v \
-		-exec "'$(CURDIR)/bin/with-kubeadm' -source '$(CURDIR)' -release $(RELEASED)" ./e2e/kubeadm
-
-cluster-kubeadm-shell: kubeadm-parts ## Start that cluster without Towtank, and a shell beside it
-	$(KUBEADM) bin/with-kubeadm -release $(RELEASED) bash
-
-kubeadm-parts: kernel-tools
+cluster-kubeadm.main = $(KUBEADM) $(GO) test -count=1 -timeout 3h -v \
+	-exec "'$(CURDIR)/bin/with-kubeadm' -source '$(CURDIR)' -release $(RELEASED)" ./e2e/kubeadm
+cluster-kubeadm.shell = $(KUBEADM) bin/with-kubeadm -release $(RELEASED) bash
+cluster-kubeadm: kernel-tools ## Test the chart on kubeadm, in virtual machines (PART=shell: only start the cluster)
 	$(KUBEADM) $(MAKE) dist DIST="-platforms linux/amd64 -cache $(CACHE)/layers"
 	$(GO) build -o bin/with-kubeadm ./e2e/kubeadm
+	$(RUN_PART)
 
 # These targets fail if a result is worse than in docs/reference/conformance.md.
 conformance: ## Run Kubernetes' sig-network conformance tests

@@ -4,7 +4,7 @@
 // cluster has no network plugin, but its nodes have the images of dist/ and of an earlier release. It needs root.
 //
 //	make cluster-kubeadm                     runs this package's test as the command
-//	make cluster-kubeadm-shell               runs a shell, with kubectl, helm and towtank
+//	make cluster-kubeadm PART=shell               runs a shell, with kubectl, helm and towtank
 //
 //	┌ a network namespace: 192.168.78.200 ─────────────────────────────────────────┐
 //	│ etcd, API server, controllers, scheduler; the command; the outside host      │

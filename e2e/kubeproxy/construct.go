@@ -1,5 +1,3 @@
-//go:build !before137
-
 package main
 
 import (

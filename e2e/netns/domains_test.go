@@ -81,7 +81,7 @@ long.allowed.example {
 func TestRealResolvers(t *testing.T) {
 	coreDNS := os.Getenv("TOWTANK_COREDNS")
 	if coreDNS == "" {
-		t.Skip("part of make test-resolvers") // that needs CoreDNS and dig
+		t.Skip("part of make test-nodes COREDNS=coredns") // that needs CoreDNS and dig
 	}
 	g := NewWithT(t)
 	c := nodesOf(t, freshNames)

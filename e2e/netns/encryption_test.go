@@ -31,7 +31,7 @@ const twoPods = "nodes n1 n2\npod default/a node=n1\npod default/b node=n2\nsett
 // first checks that the payload is found while encryption is off.
 func TestEncryptionOnTheWire(t *testing.T) {
 	if !onKernel() {
-		t.Skip("for the kernel's datapath: make test-encryption")
+		t.Skip("for the kernel's datapath: make test-guest")
 	}
 	c := nodesOf(t, twoPods)
 	var readable atomic.Int64

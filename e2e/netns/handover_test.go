@@ -37,7 +37,7 @@ var movingIP = netip.MustParseAddr("172.18.0.50")
 
 func newHandoverCluster(t testing.TB, traffic string) *handoverCluster {
 	if !onKernel() {
-		t.Skip("for the kernel's datapath: make test-handover")
+		t.Skip("for the kernel's datapath: make test-guest")
 	}
 	m := &handoverCluster{WithT: NewWithT(t), accepted: make(chan net.Conn)}
 	m.c = nodesOf(t, `option memberRejoin=1s traffic=`+traffic+`

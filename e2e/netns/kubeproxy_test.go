@@ -50,7 +50,7 @@ func TestRealKubeProxyIsRemoved(t *testing.T) {
 		t.Run(variant, func(t *testing.T) {
 			t.Parallel()
 			if variant == "ipvs" && !hasIPVS() {
-				t.Skip("the kernel lacks IPVS; make test-ipvs runs this test in a guest")
+				t.Skip("the kernel lacks IPVS; make test-guest runs this test in a guest")
 			}
 			removeRealKubeProxy(t, program, variant)
 		})

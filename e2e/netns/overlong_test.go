@@ -15,7 +15,7 @@ import (
 // the flow that this test deletes.
 func TestLongestDeniedDatagrams(t *testing.T) {
 	if !onKernel() {
-		t.Skip("for the kernel's datapath: make test-encryption")
+		t.Skip("for the kernel's datapath: make test-guest")
 	}
 	c := nodesOf(t, "option auditEvery=1h\n"+twoPods+`apply deny.yaml
 settle

@@ -165,7 +165,7 @@ func newTestbed(tb testing.TB) *testbed {
 // the same priority as in the container image.
 func loadedNodes(tb testing.TB, text string) *cluster {
 	if !onKernel() {
-		tb.Skip("for the kernel's datapath: make test-load, or make bench-kernel")
+		tb.Skip("for the kernel's datapath: make test-guest, or make bench-kernel")
 	}
 	script(tb, nil, "modprobe br_netfilter") // a baseline needs it, and all fabrics must pay the same for it
 	c := nodesOf(tb, text)

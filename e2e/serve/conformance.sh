@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kubernetes' specs of NetworkPolicy and the conformance tests of network-policy-api, unmodified, against the cluster
-# that KUBECONFIG names. make conformance-serve builds them, and runs this under towtank serve.
+# that KUBECONFIG names. make test-serve PART=conformance builds them, and runs this under towtank serve.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

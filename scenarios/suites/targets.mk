@@ -1,6 +1,6 @@
 ##@ Run the Ginkgo suites
 
-.PHONY: suites suites-museum
+.PHONY: suites
 
 BACKEND ?= $(or $(TOWTANK_BACKEND),sim)
 
@@ -33,6 +33,3 @@ else
 		--tags '$(SUITES_TAGS)' --seed $(SUITES_SEED) --label-filter '$(LABELS)' --focus '$(FOCUS)' \
 		$(if $(JUNIT),--output-dir $(abspath $(dir $(JUNIT))) --junit-report $(notdir $(JUNIT))) ./scenarios/suites
 endif
-
-suites-museum: ## Plant some bugs for each suite, and check that an assertion of a spec catches each
-	$(GO) run ./scenarios/museum -suites

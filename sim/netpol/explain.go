@@ -210,7 +210,7 @@ func (s *State) describeEnd(e End) string {
 		return "Pod " + e.Pod
 	}
 	node := ""
-	for name, n := range s.Nodes {
+	for name, n := range s.Nodes { //determinism:ignore the greatest name wins
 		for _, a := range underlay.Addresses(n) {
 			if a.Address == e.Addr.String() {
 				node = max(node, name)

@@ -22,7 +22,7 @@ type label struct{ namespace, key, value string }
 // matchLabels whose key sorts first. It returns the zero label if s is nil or has no matchLabels.
 func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
-		for key, value := range s.MatchLabels {
+		for key, value := range s.MatchLabels { //determinism:ignore the smallest key wins
 			if one.key == "" || key < one.key {
 				one = label{key: key, value: value}
 			}
@@ -39,14 +39,14 @@ func (s *State) candidatePolicies(pod *corev1.Pod) []string {
 	}
 	if s.policiesByLabel == nil {
 		s.policiesByLabel = map[label][]string{}
-		for key, p := range s.Policies {
+		for key, p := range s.Policies { //determinism:ignore the caller sorts the keys
 			l := requiredLabel(&p.Spec.PodSelector)
 			l.namespace = p.Namespace
 			s.policiesByLabel[l] = append(s.policiesByLabel[l], key)
 		}
 	}
 	keys := slices.Clone(s.policiesByLabel[label{namespace: pod.Namespace}])
-	for key, value := range pod.Labels {
+	for key, value := range pod.Labels { //determinism:ignore the caller sorts the keys
 		keys = append(keys, s.policiesByLabel[label{pod.Namespace, key, value}]...)
 	}
 	return keys

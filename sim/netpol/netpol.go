@@ -7,6 +7,7 @@
 package netpol
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -236,8 +237,7 @@ func (s *State) judgeWith(d Direction, c *Connection, peerPods []*corev1.Pod) *e
 	return j
 }
 
-// policiesOf returns the namespace/name keys of the NetworkPolicies in the given namespace. Their order is fixed if s
-// was created by netpol.Read, and random otherwise.
+// policiesOf returns the namespace/name keys of the NetworkPolicies in the given namespace, in a fixed order.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -248,6 +248,7 @@ func (s *State) policiesOf(namespace string) []string {
 			keys = append(keys, key)
 		}
 	}
+	slices.Sort(keys)
 	return keys
 }
 
@@ -399,6 +400,9 @@ func (s *State) podsAt(e End) []*corev1.Pod {
 				}
 			}
 		}
+		slices.SortFunc(all, func(a, b *corev1.Pod) int {
+			return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+		})
 	}
 	var staying []*corev1.Pod
 	for _, p := range all {

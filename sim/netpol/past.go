@@ -63,10 +63,10 @@ func (s *State) Past(d Direction, c Connection) *Past {
 		ClusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
 	maps.Copy(p.ends.Namespaces, s.Namespaces)
 	maps.Copy(p.clusterPolicies, s.ClusterPolicies)
-	for key, policy := range s.Policies {
+	for key, policy := range s.Policies { //determinism:ignore each is stored and counted
 		p.SetPolicy(key, policy)
 	}
-	for name, node := range s.Nodes {
+	for name, node := range s.Nodes { //determinism:ignore each is stored under its own name
 		p.SetNode(name, node)
 	}
 	p.SetPod(c.From.Pod, s.Pods[c.From.Pod])
@@ -124,7 +124,7 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod, lacks func(namespace strin
 	p.ends.Peers = map[string]*corev1.Pod{}
 	p.ends.LacksPeers = lacks
 	p.regroup = true
-	for key, pod := range peers {
+	for key, pod := range peers { //determinism:ignore each is stored under its own key
 		p.SetPeer(key, pod)
 	}
 }
@@ -171,10 +171,10 @@ func (p *Past) Verdict() Verdict {
 		clear(p.groups)
 		clear(p.ends.Policies)
 		clear(p.ends.ClusterPolicies)
-		for _, policy := range p.policies {
+		for _, policy := range p.policies { //determinism:ignore it counts
 			p.count(policy, 1)
 		}
-		for _, policy := range p.clusterPolicies {
+		for _, policy := range p.clusterPolicies { //determinism:ignore it counts
 			p.countCluster(policy, 1)
 		}
 	}

@@ -280,7 +280,7 @@ func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
 		case p.domains != nil:
 			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
-			for _, n := range j.s.Nodes {
+			for _, n := range j.s.Nodes { //determinism:ignore the best match wins
 				if isAddressOf(n, j.peer.Addr) || (r.action == deny && j.peer.isHeldBy(n.Name)) {
 					m = max(m, selects(p.nodes, n.Labels))
 				}
@@ -374,7 +374,7 @@ func selects(s *metav1.LabelSelector, labels map[string]string) match {
 		return yes
 	}
 	all := true
-	for key, want := range s.MatchLabels {
+	for key, want := range s.MatchLabels { //determinism:ignore it is an and
 		value, has := labels[key]
 		all = all && has && value == want
 	}

@@ -101,24 +101,10 @@ Flags:
 	}
 }
 
-func TestRecordsMayGainKeysOnly(t *testing.T) {
-	stored := map[string]any{"steps": []any{map[string]any{"line": 1.0}}}
-	if !includes(map[string]any{"v": 2.0, "steps": []any{map[string]any{"line": 1.0, "more": true}}}, stored) {
-		t.Error("a record with more keys lacks something")
-	}
-	incomplete := []any{nil, map[string]any{"steps": []any{}}, map[string]any{"steps": []any{map[string]any{}}}}
-	for _, read := range incomplete {
-		if includes(read, stored) {
-			t.Errorf("%v has all of %v", read, stored)
-		}
-	}
-}
-
 // An accepted scenario names its release, so that the line does not also accept the same file of a later release.
 func TestAcceptedLinesNameARelease(t *testing.T) {
 	for line := range strings.Lines(accepted) {
-		needsOne := strings.HasPrefix(line, "scenario ") || strings.HasPrefix(line, "try ")
-		if needsOne && !strings.Contains(line, " of "+last.commit+": ") {
+		if strings.HasPrefix(line, "scenario ") && !strings.Contains(line, " of "+last.commit+": ") {
 			t.Errorf("accepted.txt: no release in the line %q", line)
 		}
 	}

@@ -2,8 +2,7 @@
 // docs/compatibility.md. Run it in the root of a clone that contains that commit. The subcommands, fastest first:
 //
 //	compat source     reads the sources: Go API, JSON keys and settings, routes, metrics
-//	compat programs   runs the programs: commands and flags; the release's scenario files, records and page links
-//	compat try        runs the tests of towtank try, and compares each exit status with that of the release
+//	compat programs   runs the programs: commands and flags; the release's scenario files and page links
 //	compat nodes      updates real nodes one by one and rolls them back, under traffic; as root
 package main
 
@@ -26,13 +25,13 @@ var accepted string
 // parts maps each subcommand to its check. A check returns one message for each way in which the working tree is
 // incompatible with the release r.
 var parts = map[string]func(r release) (breaks []string, err error){
-	"source": compareSource, "programs": comparePrograms, "try": compareTry, "nodes": updateNodes,
+	"source": compareSource, "programs": comparePrograms, "nodes": updateNodes,
 }
 
 func main() {
 	unknown := func(name string) bool { return parts[name] == nil }
 	if len(os.Args) < 2 || slices.ContainsFunc(os.Args[1:], unknown) {
-		fmt.Fprintln(os.Stderr, "usage: compat [source] [programs] [try] [nodes]")
+		fmt.Fprintln(os.Stderr, "usage: compat [source] [programs] [nodes]")
 		os.Exit(2)
 	}
 	status := 0

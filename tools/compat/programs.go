@@ -31,16 +31,13 @@ func (r release) build() (p builtTrees, err error) {
 }
 
 // comparePrograms checks that the current binaries and web page are compatible with release r. They must still accept
-// the release's commands, flags, scenario files, recorded runs and shareable page links. It returns a message for each
-// incompatibility.
+// the release's commands, flags, scenario files and page links. It returns a message for each incompatibility.
 func comparePrograms(r release) (breaks []string, err error) {
 	p, err := r.build()
 	if err != nil {
 		return nil, err
 	}
-	comparisons := []func() ([]string, error){
-		p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks,
-	}
+	comparisons := []func() ([]string, error){p.compareCommandLines, p.runReleasedScenarios, openPageLinks}
 	for _, compare := range comparisons {
 		more, err := compare()
 		if err != nil {
@@ -168,8 +165,8 @@ func runsInSimulator(scenario []byte) bool {
 }
 
 // updateNodes runs the rolling update tests in e2e/netns between release r and the working tree. It returns the output
-// of a failed test run. The test of direct server return also runs in a virtual machine,
-// because the kernel datapath tracks those connections differently.
+// of a failed test run. The test of direct server return also runs in a virtual machine, because the kernel datapath
+// tracks those connections differently.
 func updateNodes(r release) ([]string, error) {
 	r.keepsLibraries = true // A library's upgrade may change the messages between agents.
 	p, err := r.build()

@@ -4,7 +4,7 @@ go 1.27.4
 
 require (
 	github.com/google/go-containerregistry v0.22.1
-	github.com/goreleaser/nfpm/v2 v2.49.2
+	github.com/goreleaser/nfpm/v2 v2.49.1
 )
 
 require (

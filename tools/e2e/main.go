@@ -94,7 +94,7 @@ func (o options) validate() error {
 		return fmt.Errorf("-seed: found %d, allowed: 1 to %d", o.firstSeed, maxSeed)
 	}
 	if o.firstSeed != 1 && o.jitterRuns == 0 {
-		return errors.New("-seed needs -jitter (RUNS of make e2e-jitter) with 1 or more runs")
+		return errors.New("-seed needs -jitter (JITTER of make e2e) with 1 or more runs")
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func run(baselineFile, resultsFile string, update bool) error {
 	for _, name := range slices.Sorted(maps.Keys(found.Total)) {
 		if limit := baseline.limit(name, found.Seeds); found.Total[name] > limit {
 			rises = append(rises, fmt.Errorf("the exemption %s has accepted %d failures in %d seeds, allowed: %d\n"+
-				"  show them: towtank replay --seed %d --without %[1]s\n  if they are all correct: make exemptions",
+				"  show them: towtank replay --seed %d --without %[1]s\n  if they are all correct: make fuzz UPDATE=1",
 				name, found.Total[name], found.Seeds, limit, worstSeeds[name]))
 		}
 	}

@@ -27,58 +27,60 @@ type check struct {
 	needs []string
 }
 
-// inCluster returns a check that creates a test cluster, and then runs the given make targets against that cluster.
-func inCluster(name string, targets ...string) check {
-	return check{name: name, makeArgs: append([]string{"cluster"}, targets...), cluster: true}
+// with returns a copy of c that runs make with the given arguments.
+func (c check) with(makeArgs ...string) check {
+	c.makeArgs = makeArgs
+	return c
 }
+
+// inCluster returns a check that creates a test cluster, and then runs the given make targets against that cluster.
+func inCluster(name string, makeArgs ...string) check {
+	return check{name: name, cluster: true}.with(append([]string{"cluster"}, makeArgs...)...)
+}
+
+// servePrograms are the programs that towtank serve and its tests run.
+var servePrograms = []string{"etcd", "kube-apiserver", "kubectl"}
 
 // checks are the long tests in docs/development/testing.md. The checks with the fewest prerequisites come first.
 var checks = []check{
 	{name: "check", lane: background},
 	{name: "readme", lane: background},
-	{name: "crds", lane: background},
 	{name: "race", needs: []string{"gcc"}},
-	{name: "test-long-seeds", lane: background, makeArgs: []string{"test-long", "SEEDS=20"}},
+	check{name: "test-long", lane: background}.with("test-long", "SEEDS=20"),
 	{name: "cyclonus", lane: background},
 	{name: "kube-proxy", lane: background},
-	{name: "kube-proxy-old", lane: background},
-	{name: "soak-kube-proxy", lane: background},
+	check{name: "kube-proxy-soak", lane: background}.with("kube-proxy", "PART=soak"),
 	{name: "soak", lane: background},
-	{name: "soak-again", lane: background},
 	{name: "museum", lane: background},
-	{name: "suites-museum", lane: background},
-	{name: "try-museum", lane: background},
+	check{name: "museum-suites", lane: background}.with("museum", "MUSEUM=-suites"),
 	{name: "bench", lane: alone},
 
-	{name: "e2e", makeArgs: []string{"e2e", "LONG=1"}},
-	{name: "e2e-jitter", makeArgs: []string{"e2e-jitter", "KEEP_LOGS=1"}}, // keeps the logs of a failure in e2e
-	{name: "test-ovs", makeArgs: []string{"test-ovs", "OVS_SCENARIOS=scenarios/"}},
-	{name: "suites-ovsdummy", makeArgs: []string{"suites", "BACKEND=ovsdummy"}},
+	check{name: "e2e"}.with("e2e", "LONG=1"),
+	check{name: "e2e-jitter"}.with("e2e", "JITTER=1000", "KEEP_LOGS=1", "JUNIT=bin/e2e-jitter.xml"),
+	check{name: "test-ovs"}.with("test-ovs", "OVS_SCENARIOS=scenarios/"),
+	check{name: "suites-ovsdummy"}.with("suites", "BACKEND=ovsdummy"),
 	{name: "fidelity"},
-	{name: "fuzz-real"},
+	check{name: "fuzz-real"}.with("fuzz", "PART=real"),
 	{name: "compat"},
-	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
-	{name: "kube-proxy-real", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
-	{name: "test-serve-page", needs: []string{"etcd", "kube-apiserver", "kubectl", "helm", "chromium"}},
-	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
-	{name: "test-dist", makeArgs: []string{"test-dist", "DIST_TESTS=."}},
+	check{name: "test-nodes", needs: []string{"dig", "coredns"}}.with("test-nodes", "COREDNS=coredns"),
+	check{name: "kube-proxy-real", needs: servePrograms}.with("kube-proxy", "PART=real"),
+	check{name: "serve-page", needs: append(servePrograms, "helm", "chromium")}.with("test-serve", "PART=page"),
+	check{name: "serve-conformance", needs: servePrograms}.with("test-serve", "PART=conformance"),
+	check{name: "test-dist"}.with("test-dist", "DIST_TESTS=."),
 	{name: "bench-real", lane: alone},
 
-	// suites-kernel comes first, because it uses only one processor and takes longer than the last four together.
-	{name: "suites-kernel", lane: background, makeArgs: []string{"suites", "BACKEND=kernel"}},
-	{name: "e2e-kernel", lane: background, makeArgs: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
-	{name: "e2e-kernel-3.1", lane: background, makeArgs: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
-	{name: "test-encryption", lane: background, makeArgs: []string{"test-encryption", "ENCRYPTED="}},
-	{name: "test-handover", lane: background},
-	{name: "test-ipvs", lane: background},
-	{name: "test-load", lane: background},
+	// suites-kernel comes first, because it uses only one processor and takes longer than the next three together.
+	check{name: "suites-kernel", lane: background}.with("suites", "BACKEND=kernel"),
+	check{name: "e2e-kernel", lane: background}.with("e2e-kernel", "LIST=e2e/kernel.txt"),
+	{name: "test-guest", lane: background},
 	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 	{name: "test-kind", needs: []string{"kube-apiserver", "kubeadm", "kubelet", "coredns"}},
 
-	{name: "cluster-upgrade", makeArgs: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
+	inCluster("cluster-upgrade", "RELEASE=$(RELEASED)", "cluster-test", "RUN=Upgrade", "conformance",
+		"cluster-uninstall"),
 	inCluster("cluster-run", "cluster-run"),
-	inCluster("cluster-operator", "cluster-rollout", "cluster-default-deny", "cluster-diagnose"),
+	inCluster("cluster-test", "cluster-test"),
 	inCluster("cluster-policies", "conformance-policies", "conformance-policy-api"),
 	{name: "bad-days", cluster: true},
 }

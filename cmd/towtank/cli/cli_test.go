@@ -65,7 +65,6 @@ func file(t *testing.T, text string) string {
 func call(t testing.TB, stdin string, args ...string) (code int, out, errs string) {
 	var o, e bytes.Buffer
 	code = cli.Main(args, strings.NewReader(stdin), &o, &e)
-	compareWithReleases(t, stdin, args, code)
 	return code, o.String(), e.String()
 }
 

@@ -317,7 +317,7 @@ func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) 
 	var hint failure.Reason
 	seen := map[[2]string]bool{} // if several objects have a label, name only the first
 	missed := func(o T) (n int) {
-		for key, want := range selector { //determinism:ignore it counts
+		for key, want := range selector {
 			if v, ok := o.GetLabels()[key]; !ok || v != want {
 				n++
 			}
@@ -332,7 +332,7 @@ func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) 
 		if missed(o) > fewest {
 			continue
 		}
-		// determinism:ignore the smallest distance wins, of equal ones the smallest text
+		//determinism:ignore the smallest distance wins, and the smallest text among equal distances
 		for k, v := range o.GetLabels() {
 			if seen[[2]string{k, v}] {
 				continue

@@ -33,7 +33,6 @@ func (c *Conditions) IsOff(name string) bool { return c.node(name).isOff }
 
 // HasNodeOff reports whether any node is powered off.
 func (c *Conditions) HasNodeOff() bool {
-	//determinism:ignore the result does not depend on the order
 	for _, n := range c.nodes {
 		if n.isOff {
 			return true

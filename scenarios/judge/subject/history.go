@@ -189,7 +189,6 @@ func (h *History) Writes(kind kube.Kind) (count int) {
 	if kind != "" {
 		return h.writes[kind]
 	}
-	//determinism:ignore a sum does not depend on the order
 	for _, n := range h.writes {
 		count += n
 	}

@@ -81,7 +81,6 @@ func (n *node) setAgent(state agentState) {
 
 func (n *node) startAgent() {
 	n.setAgent(agentRuns)
-	//determinism:ignore the order does not matter
 	for _, isRead := range n.unread {
 		*isRead = true
 	}

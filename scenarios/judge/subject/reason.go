@@ -269,7 +269,6 @@ func Reasons() map[Reason]string {
 		notes:       "note",
 	}
 	all := map[Reason]string{}
-	//determinism:ignore it fills a map
 	for reason, r := range rules {
 		all[reason] = effects[r.severity]
 	}

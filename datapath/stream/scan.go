@@ -1,28 +1,29 @@
-package ctscan
+package stream
 
 import (
 	"os"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 )
 
 // batchSize limits the memory of a scan to about 1 MB, and the time for which one batch occupies the event loop.
 const batchSize = 2048
 
-// Sender passes the entries that a driver's goroutine reads to the event loop. It waits until the loop has handled a
-// batch before it collects the next one, so the memory of a scan does not depend on the size of the table.
-type Sender struct {
+// ScanSender passes the conntrack entries that a driver's goroutine reads to the event loop. It waits until the loop
+// has handled a batch before it collects the next one, so the memory of a scan does not depend on the table's size.
+type ScanSender struct {
 	// Post runs a function on the event loop, and Visit is the scan's callback.
 	Post  func(func())
-	Visit func(Batch)
+	Visit func(ctscan.Batch)
 	// Closed is closed when the driver shuts down, after which the loop may run nothing.
 	Closed <-chan struct{}
 
-	batch Batch
+	batch ctscan.Batch
 }
 
 // Add adds an entry to the current batch as Batch.Add does, and sends the batch if it is full.
-func (s *Sender) Add(e datapath.ConntrackEntry, exits []string) error {
+func (s *ScanSender) Add(e datapath.ConntrackEntry, exits []string) error {
 	s.batch.Add(e, exits)
 	if len(s.batch.Entries) < batchSize {
 		return nil
@@ -31,7 +32,7 @@ func (s *Sender) Add(e datapath.ConntrackEntry, exits []string) error {
 }
 
 // Send sends the current batch unless it is empty. It returns os.ErrClosed if the driver shuts down meanwhile.
-func (s *Sender) Send() error {
+func (s *ScanSender) Send() error {
 	if len(s.batch.Entries) == 0 {
 		return nil
 	}
