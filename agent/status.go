@@ -73,7 +73,8 @@ func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.queueByKind))
 func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
-		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported, NotReady: maps.Clone(l.env.Membership.Readiness),
+		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported,
+		NotReady: maps.Clone(l.env.Membership.Readiness),
 		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
 		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Membership.Alive), Encryption: l.encryption(),
 		Isolated: l.env.Membership.Isolated, Claims: append([]boundary.Claim{}, l.env.Membership.Claims...),

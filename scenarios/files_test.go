@@ -33,8 +33,8 @@ var slowFiles = []string{
 var firstSeed = runner.Options{Seed: 1}
 
 // TestFiles runs every scenario file below this directory. No file may get a note. Two flags add runs for make
-// test-long and make seeds. -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs
-// each file with several seeds, twice with each.
+// test-long. -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs each file with
+// several seeds, twice with each.
 func TestFiles(t *testing.T) {
 	files := scenarioFiles(t)
 	wanted := &corpus{shapes: map[string]string{}, seen: map[string]bool{}}

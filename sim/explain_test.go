@@ -41,8 +41,9 @@ func TestLogExplainsMoves(t *testing.T) {
 	g := NewWithT(t)
 	var log strings.Builder
 	w := egressCluster(t, optionsWith(func(o *Options) {
-o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
-}))
+		o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+		o.Failback = true
+	}))
 	g.Expect(egressStatus(w).EgressNode).To(Equal("n3"))
 	g.Expect(w.Kube.ChangeLabels("Node", "", "n3", nil, []string{"egress"})).To(Succeed())
 	settle(t, w)
@@ -74,8 +75,8 @@ func TestLogNamesTheGrace(t *testing.T) {
 	g := NewWithT(t)
 	var log strings.Builder
 	w := egressCluster(t, optionsWith(func(o *Options) {
-o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
-}))
+		o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+	}))
 	g.Expect(w.AgentOp(w.Node("n3"), "kill")).To(Succeed())
 	g.Expect(w.Advance(time.Minute)).To(Succeed())
 	g.Expect(log.String()).To(MatchRegexp(`n2 I "Lost member" node="n3" reason=.*keeps its addresses.*agentGrace`))
@@ -87,9 +88,9 @@ func TestEgressReportsTunnelsThatLeadNowhere(t *testing.T) {
 	noTunnel := ContainElement(And(
 		HaveField("Reason", "NoTunnel"), HaveField("Message", ContainSubstring("no bridge of Open vSwitch"))))
 	w := egressCluster(t, optionsWith(func(o *Options) {
-o.TrafficMode = "hybrid"
-o.PlainUplinks = true
-}))
+		o.TrafficMode = "hybrid"
+		o.PlainUplinks = true
+	}))
 	g.Expect(egressStatus(w).Conditions).To(noTunnel)
 	g.Expect(w.Kube.Events(kube.KindEgress, "", "web")).To(noTunnel)
 
@@ -123,8 +124,8 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [pool, far]}
 func TestLogNamesWhatCNIGCRemoves(t *testing.T) {
 	var log strings.Builder
 	w := egressCluster(t, optionsWith(func(o *Options) {
-o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
-}))
+		o.AgentLog = func(e LogEntry) { fmt.Fprintln(&log, e) }
+	}))
 	loopOf(w.Node("n1").agent).Handle(&boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: "towtank", Reply: func(boundary.CNIReply) {},
 	})

@@ -81,4 +81,3 @@ func (n *Node) canonicalNames() *strings.Replacer {
 	}
 	return strings.NewReplacer(list...)
 }
-

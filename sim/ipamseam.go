@@ -35,7 +35,7 @@ func (s ipamSeam) Del(a boundary.Attachment, done func(error)) {
 	})
 }
 
-// GC frees the addresses of the unused attachments; see hostlocal.Store.Unused. If there is nothing to free, the call
+// GC frees the addresses of the unused attachments; see hostLocal.Unused. If there is nothing to free, the call
 // counts as a read, so it is not in the node's journal and no fault can hit it.
 func (s ipamSeam) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	n := s.p.node

@@ -39,7 +39,8 @@ func TestSimulatedClusterIsTheChart(t *testing.T) {
 	g.Expect(yaml.Unmarshal(values, &chart)).To(Succeed())
 	installed, err := settings.Parse(chart.Settings)
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(settings.Changes(&installed.Settings)).To(BeEmpty(), "an agent without a settings file must behave like the chart's")
+	g.Expect(settings.Changes(&installed.Settings)).To(BeEmpty(),
+		"an agent without a settings file must behave like the chart's")
 	g.Expect(os.ReadFile("../README.md")).To(ContainSubstring("`helm install towtank deploy/chart -n kube-system`"))
 
 	simulated := optionsOf(g, tank.Start(t).Scenario())

@@ -35,7 +35,8 @@ func (k *Tank) NoOp(calls func()) *Tank {
 
 // libraries are the prefixes of the functions between a test's own code and the runner.
 var libraries = []string{
-	"towtank/tank.", "towtank/tank/suite.", "towtank/scenarios.", "towtank/internal/scenarios/", "github.com/onsi/gomega",
+	"towtank/tank.", "towtank/tank/suite.", "towtank/scenarios/runner", "towtank/scenarios/judge",
+	"github.com/onsi/gomega",
 }
 
 // maxFrames limits how much of the call stack is read.

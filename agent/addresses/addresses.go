@@ -48,11 +48,11 @@ type Addresses struct {
 func New(env *concern.Env) *Addresses {
 	g, v := env.Graph, newView(env)
 	e := &Addresses{
-		env:       env,
-		view:      v,
-		conflicts: newConflictTracker(env, v.conflicts),
-		adopted:   reads.NewTable[netip.Addr, bool](g),
-		markUsers: map[string]bool{},
+		env:        env,
+		view:       v,
+		conflicts:  newConflictTracker(env, v.conflicts),
+		adopted:    reads.NewTable[netip.Addr, bool](g),
+		markUsers:  map[string]bool{},
 		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)

@@ -22,7 +22,7 @@ const nodeCondition = v1beta1.NodeCondition
 const (
 	rankPresent = iota // the address was added to the node by hand
 	rankNeutral
-	rankRefused    // the node tried to hold the address and could not
+	rankRefused // the node tried to hold the address and could not
 )
 
 // nodeRank ranks a node as a candidate to hold the given addresses, by the node's own Node/NAME condition. The rank is

@@ -69,9 +69,9 @@ type view struct {
 	// foundAtStart maps each address that was on the node when the agent started to its link. An entry is deleted once
 	// another node may have held the address.
 	foundAtStart reads.Mutable[netip.Addr, string]
-	conflicts     *reads.Value[conflictState]
-	marks         marks
-	subnets       *subnets
+	conflicts    *reads.Value[conflictState]
+	marks        marks
+	subnets      *subnets
 	// networks has the subnets and routes of this node, and cardNodes the subnets of all nodes.
 	networks  *reads.Value[nodeNetworks]
 	cardNodes cardNodes

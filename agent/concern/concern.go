@@ -291,4 +291,3 @@ func (c *Concern) About(name string) []string {
 	}
 	return nil
 }
-

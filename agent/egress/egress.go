@@ -36,13 +36,13 @@ type Addresses interface {
 	// TunnelNeighbour returns the object that resolves the MAC address of an Egress IP on another node.
 	TunnelNeighbour(ip netip.Addr) (n announce.TunnelNeighbour, isNeeded bool)
 
-	// IsOnNode reports whether this node has the address. Unmanaged returns, sorted, the addresses of this node that the
-	// agent has not added.
+	// IsOnNode reports whether this node has the address. Unmanaged returns, sorted, the addresses of this node that
+	// the agent has not added.
 	IsOnNode(ip netip.Addr) bool
 	Unmanaged() []netip.Addr
 
-	// LacksTunnels reports whether this node is known to reach no Egress IP on another node. ReportNoTunnel then records
-	// a warning Event for the first affected Pod of each Egress.
+	// LacksTunnels reports whether this node is known to reach no Egress IP on another node. ReportNoTunnel then
+	// records a warning Event for the first affected Pod of each Egress.
 	LacksTunnels() bool
 	ReportNoTunnel(pod, egress string, ip netip.Addr)
 

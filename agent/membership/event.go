@@ -22,10 +22,10 @@ func (g *Gossip) TakeEvent() (e boundary.MembersEvent, isDue bool) {
 // describe builds an event from the current state.
 func (g *Gossip) describe() boundary.MembersEvent {
 	e := boundary.MembersEvent{
-		Joined:       g.hasJoined,
-		Claims:       g.claims.All(),
-		Alive:        g.aliveNodes(),
-		Left:         g.peersWhere(func(p peer) bool { return p.hasLeft }),
+		Joined: g.hasJoined,
+		Claims: g.claims.All(),
+		Alive:  g.aliveNodes(),
+		Left:   g.peersWhere(func(p peer) bool { return p.hasLeft }),
 	}
 	for _, name := range e.Alive {
 		if g.peers[name].isOlder {

@@ -32,8 +32,8 @@ const (
 	// greetingReportDelay is how long an incompatible peer stays out of Output.MustReport. Healthy agents are
 	// incompatible for a moment after a stall, and in a new cluster until kubelet has delivered the first gossip key.
 	greetingReportDelay = 2 * time.Minute
-	// olderAfter is how long a peer must answer without metadata until it counts as older. The answer of a current agent
-	// lacks it only if the connection breaks, or while that agent stops.
+	// olderAfter is how long a peer must answer without metadata until it counts as older. The answer of a current
+	// agent lacks it only if the connection breaks, or while that agent stops.
 	olderAfter = 5 * time.Second
 )
 

@@ -122,11 +122,11 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 		a.setNodes(firstNames(4)...)
 		a.isSlow["n3"] = false
 		want := boundary.MembersEvent{
-			Joined:        true,
-			Alive:         firstNames(3),
-			Silent:        []string{"n3"},
-			Unattended:    []string{"n4"},
-			Readiness:     map[string]boundary.Readiness{"n3": boundary.Unable},
+			Joined:     true,
+			Alive:      firstNames(3),
+			Silent:     []string{"n3"},
+			Unattended: []string{"n4"},
+			Readiness:  map[string]boundary.Readiness{"n3": boundary.Unable},
 		}
 		if hasJoined {
 			a.wait(initialJoinTimeout)

@@ -48,7 +48,6 @@ type Observer struct {
 	losses            lossCounters
 }
 
-
 var onlyUnit = unit.Observe.Of(unit.Only)
 
 // New returns an Observer that has recorded no connections yet.

@@ -10,8 +10,8 @@ import "net/netip"
 // also skip the host's rules against certain clients. So with that setting, the addresses have the same last two bytes
 // in VirtualReserved.
 
-// VirtualReserved is a part of the reserved range 240.0.0.0/4 (RFC 1112). It is far from the start of that range, which some
-// clusters use for Pods or a service mesh.
+// VirtualReserved is a part of the reserved range 240.0.0.0/4 (RFC 1112). It is far from the start of that range, which
+// some clusters use for Pods or a service mesh.
 var VirtualReserved = netip.MustParsePrefix("253.254.0.0/16")
 
 // VirtualStandIns is the link-local form of the IPv4 addresses to which the host translates external IPs.
@@ -20,8 +20,8 @@ var VirtualStandIns = netip.MustParsePrefix("169.254.64.0/18")
 // virtualTargets6 contains the IPv6 addresses to which the host translates node ports and external IPs.
 var virtualTargets6 = netip.MustParsePrefix("fc01::/63")
 
-// VirtualTarget returns the form of the virtual address a that the host uses under the given value of hostRulesFirst. The
-// address may be given in either form. An IPv6 address has only one form.
+// VirtualTarget returns the form of the virtual address a that the host uses under the given value of hostRulesFirst.
+// The address may be given in either form. An IPv6 address has only one form.
 func VirtualTarget(a netip.Addr, hostRulesFirst bool) netip.Addr {
 	if !a.Is4() {
 		return a

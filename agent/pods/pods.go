@@ -58,7 +58,6 @@ type Pods struct {
 	leaks       leaks
 }
 
-
 // needs lists the inputs that must have synced before sandboxes are rendered: the Pods, the OVS ports and the links. A
 // CNI ADD also waits for its own Pod and for the Pod's Egress.
 var needs = []string{boundary.KindPod, state.Ports, state.Links}

@@ -107,10 +107,10 @@ func New(env *concern.Env) *concern.Concern {
 	return c
 }
 
-// restoreDestinations keeps the policy flows that the previous agent left in the switch, by marking them as wanted until the
-// policies have synced. The parameter dump has all objects found on the node. If the switch restarts before the
-// policies have synced, the old flows are reinstalled together with the Pods' flows. The first rendering replaces them
-// in one bundle.
+// restoreDestinations keeps the policy flows that the previous agent left in the switch, by marking them as wanted
+// until the policies have synced. The parameter dump has all objects found on the node. If the switch restarts before
+// the policies have synced, the old flows are reinstalled together with the Pods' flows. The first rendering replaces
+// them in one bundle.
 func restoreDestinations(env *concern.Env, dump []datapath.Object) {
 	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
 		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {

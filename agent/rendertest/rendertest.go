@@ -44,7 +44,7 @@ var objects string
 type Node struct {
 	*concern.Env
 	concerns []*concern.Concern
-	clock frozenClock
+	clock    frozenClock
 	dirty    map[string]bool
 	// published has the claims that the node has published since Converge last reported them back.
 	published []boundary.Claim

@@ -36,7 +36,6 @@ type Services struct {
 	urgent bool
 }
 
-
 var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, state.Ports, state.Links,
 	state.Addresses, state.OwnPorts}
 

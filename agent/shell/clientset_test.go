@@ -123,7 +123,7 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	cfg := config.Config{
 		NodeName: "n1", TransportV4: netip.MustParsePrefix("172.18.0.11/16"), PodCIDRs: node.PodCIDRs,
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
-		TrafficMode:      config.Encap, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyOff,
+		TrafficMode:  config.Encap, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyOff,
 	}
 	journal := shell.NewJournal(func(unit string) []string { return loop.About(unit) })
 	loop, err = agent.New(&cfg, agent.Seams{

@@ -11,11 +11,11 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// This file records Kubernetes Events with client-go, and counts those that are not written yet. client-go writes Events
-// in the background, and does not report when it has finished.
+// This file records Kubernetes Events with client-go, and counts those that are not written yet. client-go writes
+// Events in the background, and does not report when it has finished.
 
-// maxQueuedEvents is the length of client-go's queue. The Recorder drops further Events itself, because it would never learn
-// that client-go has dropped one.
+// maxQueuedEvents is the length of client-go's queue. The Recorder drops further Events itself, because it would never
+// learn that client-go has dropped one.
 const maxQueuedEvents = 1000
 
 // eventQueue is a record.EventRecorder that knows its backlog.
@@ -27,7 +27,7 @@ type eventQueue struct {
 	queued, writing atomic.Int64
 }
 
-// newEventQueue returns a Recorder that writes to sink. The caller must call Close.
+// newEventQueue returns a queue that writes to sink. The caller must call Close.
 func newEventQueue(sink record.EventSink, scheme *runtime.Scheme, source corev1.EventSource) *eventQueue {
 	r := &eventQueue{scheme: scheme}
 	// client-go computes this key once for each Event that it takes from the queue, also if it then discards the Event

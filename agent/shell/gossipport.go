@@ -16,8 +16,8 @@ import (
 
 // The first bytes by which the TCP streams at the gossip port are told apart.
 const (
-	// greetingByte asks whether an agent listens at the port. An agent replies with the same byte, followed by its gossip
-	// metadata. memberlist has no message type with this value.
+	// greetingByte asks whether an agent listens at the port. An agent replies with the same byte, followed by its
+	// gossip metadata. memberlist has no message type with this value.
 	greetingByte = 'T'
 	// encryptedByte is memberlist's encryptMsg, which starts an encrypted stream.
 	encryptedByte = 10

@@ -70,7 +70,7 @@ type Members struct {
 	handle func(any)
 	log    klog.Logger
 	port   *gossipPort
-	keys *gossipKeys // nil if the gossip is not encrypted
+	keys   *gossipKeys // nil if the gossip is not encrypted
 
 	broadcasts *memberlist.TransmitLimitedQueue
 

@@ -96,7 +96,7 @@ type View struct {
 	wasPooled  *reads.Table[netip.Addr, netip.Addr] // see State.FormerPooled
 	synced     *reads.Table[string, bool]
 	features   *reads.Value[datapath.Features]
-	aliveList *reads.Value[[]string]
+	aliveList  *reads.Value[[]string]
 	alive      *reads.Table[string, bool]
 	local      *reads.Value[[]netip.Prefix]
 	reached    *reads.Table[string, bool] // sources that have no SyncedEvent

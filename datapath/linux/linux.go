@@ -107,8 +107,6 @@ type Host struct {
 
 }
 
-
-
 // Open returns a Host for the network namespace cfg.Netns. It starts the worker goroutine that changes the kernel's
 // state, and subscribes to the kernel's notifications about links, addresses, routes and netfilter rules.
 func Open(cfg Config) (*Host, error) {

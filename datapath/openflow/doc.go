@@ -11,13 +11,13 @@
 //
 // A match consists of terms. These are the shorthands IP, IPv6, ARP, ICMP, TCP, UDP, SCTP, ICMP6, TCP6, UDP6 and SCTP6
 // (or IPFamily and L4); Field.Is, IsMasked, IsAddr, IsPrefix and IsMAC; Range.Is for some bits of a field, such as
-// Reg(4).Range(16, 18); and InPortIs, Src, Dst, SrcAddr, DstAddr, SrcPort, DstPort, CTStateIs, CTStateText, VLANIs,
-// VLANTagged and NoVLAN. Several terms on one register are merged.
+// Reg(4).Range(16, 18); and InPortIs, Src, Dst, SrcAddr, DstAddr, SrcPort, DstPort, CTStateText, VLANIs and NoVLAN.
+// Several terms on one register are merged.
 //
 // The actions are Output, OutputInPort, OutputReg, Normal, Controller{…}, ToGroup, Resubmit, Goto, ToMeter, Field.Set,
 // SetAddr, SetMAC, SetMasked, Range.Set, Range.SetValue, Move, CT{…} (with SNAT, DNAT, FreePort, StoredNAT, ToTable),
-// CTClear, Learn{…} (with LearnMatch, LearnMatchFrom, LearnMatchValue, LearnLoad, LearnLoadFrom, LearnOutput),
-// Conjunction{…}, DecTTL, PushVLAN and PopVLAN. A flow without actions drops the packet.
+// CTClear, Learn{…} (with LearnMatch, LearnMatchFrom, LearnMatchValue, LearnLoad, LearnLoadFrom), Conjunction{…},
+// DecTTL, PushVLAN and PopVLAN. A flow without actions drops the packet.
 //
 // Build, NewGroup and NewMeter reject objects that OVS would reject regardless of the switch's other contents. Examples
 // are a missing prerequisite, a conntrack field that is set outside ct(exec), a meter that is not the first action, and

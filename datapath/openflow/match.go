@@ -48,7 +48,7 @@ type FieldMatch struct {
 func (m FieldMatch) Exact() bool { return m.Mask == Ones(m.Field.Bits()) }
 
 // Term is one condition of a match, created by a function such as Field.Is or Src. If the function's arguments are
-// invalid, the Term carries an error. Builder.Build and NewMatch then return that error.
+// invalid, the Term carries an error. Builder.Build then returns that error.
 type Term struct {
 	m     FieldMatch
 	proto uint32 // if m.Field is FieldNone: Ethernet type<<16 | protocol<<8 | 1 if the protocol is set

@@ -76,7 +76,7 @@ func TestGeneratedCases(t *testing.T) {
 	for n := range clusters {
 		t.Run(fmt.Sprint("cluster ", n+1), func(t *testing.T) {
 			t.Parallel()
-			k, interpreter, cases := setUp(t, sim.DefaultOptions(uint64(n + 1)), without)
+			k, interpreter, cases := setUp(t, sim.DefaultOptions(uint64(n+1)), without)
 			if len(cases) != want {
 				t.Fatalf("Cyclonus has %d cases, want %d", len(cases), want)
 			}

@@ -61,7 +61,8 @@ func (i invariants) Clean(node string) []string {
 }
 
 // apiOnly adapts a runner.Tank to the interface invariant.Cluster, for checks that only need the API objects. Only API
-// and Holders are forwarded to the Tank. The embedded invariant.Cluster is nil, so its other methods must not be called.
+// and Holders are forwarded to the Tank. The embedded invariant.Cluster is nil, so its other methods must not be
+// called.
 type apiOnly struct {
 	invariant.Cluster
 	runner.Tank

@@ -27,6 +27,8 @@ func (*tank) Connections(string, flowrecord.Query) (flowrecord.Page, error) {
 	return flowrecord.Page{}, errUnsupported
 }
 
-func (*tank) Conntrack(string, []uint16) ([]datapath.ConntrackEntry, error) { return nil, errUnsupported }
+func (*tank) Conntrack(string, []uint16) ([]datapath.ConntrackEntry, error) {
+	return nil, errUnsupported
+}
 
 func (*tank) FaultHits(string) []int { return nil }

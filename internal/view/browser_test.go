@@ -110,8 +110,6 @@ func site(t testing.TB, flags ...string) string {
 	return s.URL
 }
 
-
-
 func run(t testing.TB, source string, obs runner.Observer, o runner.Options) runner.End {
 	t.Helper()
 	f, err := lang.Parse("x.scenario", []byte(source))

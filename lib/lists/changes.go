@@ -1,8 +1,8 @@
 package lists
 
 // Changes compares two lists of lines, whatever their order. It returns each line that is only in oldLines with the
-// prefix "gone:", and then each line that is only in newLines with the prefix "new:". A line that both lists have counts
-// as often as it occurs.
+// prefix "gone:", and then each line that is only in newLines with the prefix "new:". A line that both lists have
+// counts as often as it occurs.
 func Changes(oldLines, newLines []string) []string {
 	return append(surplus("gone: ", oldLines, newLines), surplus("new:  ", newLines, oldLines)...)
 }

@@ -1,4 +1,4 @@
-// Package lists has small helpers for slices and maps that the packages of towtank try share.
+// Package lists has small helpers for slices and maps.
 package lists
 
 import (

@@ -150,8 +150,6 @@ func (t *trial) Step(s runner.Step) {
 	t.resultByLine[s.Line] = result
 }
 
-
-
 // witnessed returns the results of the steps of f that a smaller scenario must repeat; see stepdeps.Dependencies.
 func (t *trial) witnessed(f *lang.File) (results []string) {
 	for _, i := range stepdeps.OfLast(f).Witnesses {

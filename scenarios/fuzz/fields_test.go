@@ -134,7 +134,6 @@ func (t *fieldTracker) Step(s runner.Step) {
 	t.probing = isProbe
 }
 
-
 // connection has the objects at the ends of a probe.
 type connection struct {
 	pods     []fields.Object // the client, the target and the Pod that replied

@@ -31,7 +31,6 @@ type Finding struct {
 	failure.Reason `json:"-"`
 }
 
-
 // Same reports whether f and o are the same failure apart from names and numbers, that is, whether their keys are
 // equal.
 func (f *Finding) Same(o *Finding) bool { return f.Key() == o.Key() }

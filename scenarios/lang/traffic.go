@@ -226,7 +226,7 @@ func (s StreamStop) syntax(x *syntax) Step {
 type Inject struct {
 	// From is a Pod (AddrPod, AddrBackend) or an external host (AddrExternal).
 	From Address
-	// Fields are the fields of the packet, by their names in OVS; see InjectFields.
+	// Fields are the fields of the packet, by their names in OVS.
 	Fields []KeyValue
 	Expect *Expect
 }

@@ -163,7 +163,8 @@ func (r *Runner) queryDNS(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim
 	if x, err = r.buildExchange(st, v6, tcp); err != nil {
 		return x, res, f, err
 	}
-	if f, err = r.resolver.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
+	f, err = r.resolver.flow(st.From, serverOf(st, tcp), lang.FlowOptions{})
+	if err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
 	res, err = r.tank.Ask(f, x)

@@ -70,7 +70,9 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	var first string
 	for _, branch := range b.all {
 		why := r.matcher.compare(&e, branch.Result)
-		listed := slices.ContainsFunc(e.Backends, func(w lang.Endpoint) bool { return r.matcher.isBackend(w, branch.Result) })
+		listed := slices.ContainsFunc(e.Backends, func(w lang.Endpoint) bool {
+			return r.matcher.isBackend(w, branch.Result)
+		})
 		if why == "" && len(e.Backends) > 0 && !listed {
 			why = "it is not in the set"
 		}

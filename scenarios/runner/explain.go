@@ -76,7 +76,8 @@ func (ex *explainer) explainConnection(from lang.Address, to lang.Target, e *lan
 	var why failure.Reason
 	ex.tank.API(func(k *kube.Cluster) {
 		c := explain.Cluster{
-			Settings: ex.fileOpts.Settings, Objects: k, LacksKubeProxy: lacksKubeProxy, Names: ex.domains.received.Maybe,
+			Settings: ex.fileOpts.Settings, Objects: k, LacksKubeProxy: lacksKubeProxy,
+			Names: ex.domains.received.Maybe,
 		}
 		why = c.Why(x)
 	})
@@ -115,7 +116,8 @@ func explainReset(conn *trackedConn) failure.Reason {
 
 // explainWrongPacket explains why the packet bad of the stream x had another source or backend than e expects.
 // metBefore is set if earlier packets met the expectation, so that the cause is a change while the stream ran.
-func (ex *explainer) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Result, metBefore bool) failure.Reason {
+func (ex *explainer) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Result,
+	metBefore bool) failure.Reason {
 	why := ex.explainSource(x.flow, e.Source, bad)
 	if !why.Found() && e.Backend != nil {
 		why = ex.explainConnection(x.step.From, x.step.To, e, x.flow, bad, nil)

@@ -14,7 +14,7 @@ type stepRecorder struct {
 	steps []runner.Step
 }
 
-func (r *stepRecorder) Step(s runner.Step)       { r.steps = append(r.steps, s) }
+func (r *stepRecorder) Step(s runner.Step) { r.steps = append(r.steps, s) }
 
 // In unanswered, the comment after a probe is its expected Step.Why.
 const unanswered = `

@@ -226,7 +226,8 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 	s.Want = map[string]string{"node": t.Nodes()}
 	s.Got.Value = strings.Join(holders, ",")
 	if len(holders) > 0 {
-		defer r.resolver.keepNode(t.As, holders[0]) // afterwards, because the step may compare with the name's last node
+		// This is deferred, because the step may compare with the name's last node.
+		defer r.resolver.keepNode(t.As, holders[0])
 	}
 	var names []string
 	var unresolved error

@@ -15,7 +15,6 @@ import (
 	"towtank/scenarios/lang"
 )
 
-
 func (s simulator) Connections(node string, q flowrecord.Query) (flowrecord.Page, error) {
 	return s.node(node).Connections(q)
 }

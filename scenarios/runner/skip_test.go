@@ -16,7 +16,7 @@ type outcomeRecorder struct {
 	list []string
 }
 
-func (o *outcomeRecorder) Step(s runner.Step)       { o.list = append(o.list, string(s.Outcome)) }
+func (o *outcomeRecorder) Step(s runner.Step) { o.list = append(o.list, string(s.Outcome)) }
 
 // A step that uses the connection of a skipped step is skipped too.
 func TestWhatFollowsASkippedStep(t *testing.T) {

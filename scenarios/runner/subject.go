@@ -72,15 +72,15 @@ func (o *Options) judgesSubjects() bool {
 // followSubjects starts to record whether steps have a subject. The backend must exist.
 func (r *Runner) followSubjects() {
 	x := &subjects{
-Ledger: &subject.Ledger{},
-tank: r.tank,
-resolver: r.resolver,
-matcher: r.matcher,
-explainer: r.explainer,
-file: r.file,
-fileOpts: &r.fileOpts,
-instances: r.instances,
-}
+		Ledger:    &subject.Ledger{},
+		tank:      r.tank,
+		resolver:  r.resolver,
+		matcher:   r.matcher,
+		explainer: r.explainer,
+		file:      r.file,
+		fileOpts:  &r.fileOpts,
+		instances: r.instances,
+	}
 	r.tank.API(func(k *kube.Cluster) { x.history = subject.NewHistory(k) })
 	x.conditions = subject.NewConditions(x.history)
 	x.appliedDirectories = map[string]bool{}

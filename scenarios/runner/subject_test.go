@@ -291,7 +291,8 @@ func TestLossThatOnlyAHostCommandExcuses(t *testing.T) {
 	end, err := runner.Run(mustParse(t, text), runner.Options{Seed: 1}, &outcomeRecorder{})
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(end.Notes).To(ConsistOf(HaveField("Reason", string(subject.LossExcused))))
-	end, err = runner.Run(mustParse(t, text+"probe default/a -> ext expect drop\n"), runner.Options{Seed: 1}, &outcomeRecorder{})
+	end, err = runner.Run(mustParse(t, text+"probe default/a -> ext expect drop\n"), runner.Options{Seed: 1},
+		&outcomeRecorder{})
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(end.Notes).To(BeEmpty())
 }

@@ -128,4 +128,3 @@ func runOnce(f *lang.File, opts runner.Options) (runner.End, string) {
 	}
 	return end, ""
 }
-

@@ -34,7 +34,6 @@ type Config struct {
 
 // Fabric is a simulated Ethernet switch that connects machines. It is not safe for concurrent use.
 type Fabric struct {
-
 	cfg    Config
 	rand   *rand.Rand
 	q      *packet.Queue

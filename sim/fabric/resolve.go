@@ -3,10 +3,7 @@ package fabric
 import (
 	"net/netip"
 	"slices"
-
 )
-
-
 
 // Resolves reports whether the machine on the named port can exchange frames with one that has the address ip, on the
 // same Ethernet link and VLAN. Only a total packet loss counts.

@@ -3,7 +3,6 @@ package host
 import (
 	"fmt"
 	"testing"
-
 )
 
 // The invariants follow only these routes, so a route behind a later rule must not be among them.

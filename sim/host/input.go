@@ -401,9 +401,10 @@ func (n *Netns) deliver(skb *skBuff) {
 // can still be lost after a nil error.
 func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false, nextHop{}) }
 
-// SendUnfilteredTo is like SendUnfiltered, but lets the caller choose the next hop. If the packet is routed through the
-// named link, the frame goes to the given MAC address without a neighbour lookup. Open vSwitch in userspace sends its
-// tunnel packets this way: it follows the routes of the namespace, but has its own neighbour table.
+// SendUnfilteredTo is like Send, but the packet bypasses iptables and conntrack, and it lets the caller choose the next
+// hop. If the packet is routed through the named link, the frame goes to the given MAC address without a neighbour
+// lookup. Open vSwitch in userspace sends its tunnel packets this way: it follows the routes of the namespace, but has
+// its own neighbour table.
 func (n *Netns) SendUnfilteredTo(link string, mac packet.MAC, p *packet.Packet) error {
 	return n.sendCopy(p, true, nextHop{link, mac})
 }

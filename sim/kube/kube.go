@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
-
 )
 
 // Config configures a Cluster.
@@ -77,7 +76,6 @@ type Cluster struct {
 	needsWake      bool // a stream has a new event since the last call of Config.Wake
 	// imitatesWebhooks is set during ApplyWithWebhooks.
 	imitatesWebhooks bool
-
 }
 
 // New returns a cluster that contains only the Namespaces default and kube-system.

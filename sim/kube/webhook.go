@@ -8,8 +8,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-
-
 // CheckReadable returns the errors that Apply finds before it validates any value, such as an unknown kind or field.
 func (c *Cluster) CheckReadable(data []byte, filename string) error {
 	_, err := decode(data, filename, c.definitions())

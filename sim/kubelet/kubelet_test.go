@@ -41,10 +41,12 @@ func (s *fakeShell) After(d time.Duration, what string, f func()) boundary.Timer
 	return noopTimer{}
 }
 
-func (s *fakeShell) Later(d time.Duration, what string, f func()) boundary.Timer { return s.After(d, what, f) }
+func (s *fakeShell) Later(d time.Duration, what string, f func()) boundary.Timer {
+	return s.After(d, what, f)
+}
 
-func (*fakeShell) ListensOnDemand() bool { return false }
-func (*fakeShell) PortsClosed() {}
+func (*fakeShell) ListensOnDemand() bool                     { return false }
+func (*fakeShell) PortsClosed()                              {}
 func (*fakeShell) StopServers(*Sandbox[int], []kube.PodPort) {}
 
 func (s *fakeShell) Call(verb boundary.CNIVerb, b *Sandbox[int], done func(boundary.CNIReply)) {

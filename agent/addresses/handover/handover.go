@@ -47,8 +47,8 @@ const (
 	Recovering
 )
 
-// Addresses is the interface through which Handovers learns which node holds each Egress IP. Package addresses implements
-// it.
+// Addresses is the interface through which Handovers learns which node holds each Egress IP. Package addresses
+// implements it.
 type Addresses interface {
 	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool

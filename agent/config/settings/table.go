@@ -23,7 +23,7 @@ const (
 var Table = []Setting{
 	{
 		Name:       "trafficMode",
-		Field: func(s *config.Settings) any { return &s.TrafficMode },
+		Field:      func(s *config.Settings) any { return &s.TrafficMode },
 		Type:       choice(config.Encap, config.NoEncap, config.Hybrid),
 		Default:    config.Encap,
 		Example:    "hybrid",
@@ -35,7 +35,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "tunnelType",
-		Field: func(s *config.Settings) any { return &s.TunnelType },
+		Field:       func(s *config.Settings) any { return &s.TunnelType },
 		Type:        choice(modes.TunnelGeneve, modes.TunnelVXLAN),
 		Default:     modes.TunnelGeneve,
 		Example:     "vxlan",
@@ -46,7 +46,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "transportInterface",
-		Field: func(s *config.Settings) any { return &s.TransportInterface },
+		Field:       func(s *config.Settings) any { return &s.TransportInterface },
 		Type:        text("the name of one interface", `^[^/:,*+ ]{0,15}$`),
 		Example:     "eth1",
 		Simulation:  ScenariosOnly,
@@ -58,7 +58,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "noSNAT",
-		Field: func(s *config.Settings) any { return &s.NoSNAT },
+		Field:      func(s *config.Settings) any { return &s.NoSNAT },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicPods,
@@ -67,7 +67,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "mtu",
-		Field: func(s *config.Settings) any { return &s.MTU },
+		Field:       func(s *config.Settings) any { return &s.MTU },
 		Type:        number(1280, 65535),
 		Example:     "1400",
 		Simulation:  NotSimulated,
@@ -79,7 +79,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "encryption",
-		Field: func(s *config.Settings) any { return &s.Encryption },
+		Field:      func(s *config.Settings) any { return &s.Encryption },
 		Type:       choice(config.EncryptionOff, config.EncryptionPreferred, config.EncryptionRequired),
 		Default:    config.EncryptionOff,
 		Example:    "preferred",
@@ -91,7 +91,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "clusterCIDRs",
-		Field: func(s *config.Settings) any { return &s.ClusterCIDRs },
+		Field:      func(s *config.Settings) any { return &s.ClusterCIDRs },
 		Type:       Type{Kind: Networks},
 		Example:    "[10.244.0.0/16]",
 		Simulation: ScenariosOnly,
@@ -102,7 +102,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "networkPolicy",
-		Field: func(s *config.Settings) any { return &s.NetworkPolicy },
+		Field:      func(s *config.Settings) any { return &s.NetworkPolicy },
 		Type:       choice(config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
 		Default:    config.PolicyEnforce,
 		Example:    "audit",
@@ -113,7 +113,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "watchByNamespace",
-		Field: func(s *config.Settings) any { return &s.WatchByNamespace },
+		Field:      func(s *config.Settings) any { return &s.WatchByNamespace },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicPolicies,
@@ -123,7 +123,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "resolvers",
-		Field: func(s *config.Settings) any { return &s.Resolvers },
+		Field:       func(s *config.Settings) any { return &s.Resolvers },
 		Type:        Type{Kind: ServicesOrIPs},
 		Example:     "[kube-system/coredns]",
 		Simulation:  Simulated,
@@ -135,7 +135,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "minDomainTTL",
-		Field: func(s *config.Settings) any { return &s.MinDomainTTL },
+		Field:       func(s *config.Settings) any { return &s.MinDomainTTL },
 		Type:        Type{Kind: Duration},
 		Default:     config.DefaultMinDomainTTL,
 		Example:     "5m",
@@ -145,7 +145,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "resolveNames",
-		Field: func(s *config.Settings) any { return &s.ResolveNames },
+		Field:      func(s *config.Settings) any { return &s.ResolveNames },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -155,7 +155,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "domainRepliesPerSecond",
-		Field: func(s *config.Settings) any { return &s.DomainRepliesPerSecond },
+		Field:      func(s *config.Settings) any { return &s.DomainRepliesPerSecond },
 		Type:       number(1, 50_000),
 		Default:    5000,
 		Example:    "1000",
@@ -167,7 +167,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "flowLog",
-		Field: func(s *config.Settings) any { return &s.FlowLog },
+		Field:      func(s *config.Settings) any { return &s.FlowLog },
 		Type:       choice(config.FlowLogOff, config.FlowLogDropped, config.FlowLogAll),
 		Default:    config.FlowLogOff,
 		Example:    "dropped",
@@ -178,7 +178,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "recordsPerSecond",
-		Field: func(s *config.Settings) any { return &s.RecordsPerSecond },
+		Field:      func(s *config.Settings) any { return &s.RecordsPerSecond },
 		Type:       number(1, 10_000),
 		Default:    200,
 		Example:    "1000",
@@ -189,7 +189,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "serviceCIDRs",
-		Field: func(s *config.Settings) any { return &s.ServiceCIDRs },
+		Field:       func(s *config.Settings) any { return &s.ServiceCIDRs },
 		Type:        Type{Kind: Networks},
 		Example:     "[10.96.0.0/12]",
 		Option:      "serviceCIDR",
@@ -202,7 +202,7 @@ var Table = []Setting{
 	},
 	{
 		Name:            "proxyAll",
-		Field: func(s *config.Settings) any { return &s.ProxyAll },
+		Field:           func(s *config.Settings) any { return &s.ProxyAll },
 		Type:            Type{Kind: Bool},
 		ScenarioDefault: true,
 		Simulation:      ScenariosOnly,
@@ -213,7 +213,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "tuneConntrack",
-		Field: func(s *config.Settings) any { return &s.TuneConntrack },
+		Field:      func(s *config.Settings) any { return &s.TuneConntrack },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -223,7 +223,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "proxyLoadBalancerIPs",
-		Field: func(s *config.Settings) any { return &s.ProxyLoadBalancerIPs },
+		Field:      func(s *config.Settings) any { return &s.ProxyLoadBalancerIPs },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: ScenariosOnly,
@@ -234,7 +234,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "skipServices",
-		Field: func(s *config.Settings) any { return &s.SkipServices },
+		Field:       func(s *config.Settings) any { return &s.SkipServices },
 		Type:        Type{Kind: ServicesOrIPs},
 		Example:     "[kube-system/kube-dns]",
 		Simulation:  ScenariosOnly,
@@ -244,7 +244,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "serviceProxyName",
-		Field: func(s *config.Settings) any { return &s.ServiceProxyName },
+		Field:      func(s *config.Settings) any { return &s.ServiceProxyName },
 		Type:       text("the value of a label", `^(([A-Za-z0-9][-A-Za-z0-9_.]{0,61})?[A-Za-z0-9])?$`),
 		Example:    "towtank",
 		Simulation: Simulated,
@@ -255,7 +255,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "removeKubeProxyRules",
-		Field: func(s *config.Settings) any { return &s.RemoveKubeProxyRules },
+		Field:      func(s *config.Settings) any { return &s.RemoveKubeProxyRules },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -268,7 +268,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "nodePortAddresses",
-		Field: func(s *config.Settings) any { return &s.NodePortAddresses },
+		Field:       func(s *config.Settings) any { return &s.NodePortAddresses },
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",
 		Simulation:  Simulated,
@@ -278,7 +278,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "loadBalancerMode",
-		Field: func(s *config.Settings) any { return &s.LoadBalancerMode },
+		Field:       func(s *config.Settings) any { return &s.LoadBalancerMode },
 		Type:        choice(modes.LoadBalancerNAT, modes.LoadBalancerDSR),
 		Default:     modes.LoadBalancerNAT,
 		Example:     "dsr",
@@ -288,7 +288,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "exceptCIDRs",
-		Field: func(s *config.Settings) any { return &s.ExceptCIDRs },
+		Field:       func(s *config.Settings) any { return &s.ExceptCIDRs },
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",
 		Simulation:  Simulated,
@@ -297,7 +297,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "failback",
-		Field: func(s *config.Settings) any { return &s.Failback },
+		Field:      func(s *config.Settings) any { return &s.Failback },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
@@ -306,7 +306,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "strictEgress",
-		Field: func(s *config.Settings) any { return &s.StrictEgress },
+		Field:      func(s *config.Settings) any { return &s.StrictEgress },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -320,7 +320,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "maxEgressIPsPerNode",
-		Field: func(s *config.Settings) any { return &s.MaxEgressIPsPerNode },
+		Field:      func(s *config.Settings) any { return &s.MaxEgressIPsPerNode },
 		Type:       number(0, config.MaxMarks),
 		Default:    255,
 		Example:    "100",
@@ -331,7 +331,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "memberTimeout",
-		Field: func(s *config.Settings) any { return &s.MemberTimeout },
+		Field:      func(s *config.Settings) any { return &s.MemberTimeout },
 		Type:       Type{Kind: Duration},
 		Default:    15 * time.Second,
 		Example:    "30s",
@@ -342,7 +342,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "agentGrace",
-		Field: func(s *config.Settings) any { return &s.AgentGrace },
+		Field:      func(s *config.Settings) any { return &s.AgentGrace },
 		Type:       Type{Kind: Duration, CanBeOff: true},
 		Default:    5 * time.Minute,
 		Example:    "90s",
@@ -355,7 +355,7 @@ var Table = []Setting{
 	},
 	{
 		Name:        "memberRejoin",
-		Field: func(s *config.Settings) any { return &s.MemberRejoin },
+		Field:       func(s *config.Settings) any { return &s.MemberRejoin },
 		Type:        Type{Kind: Duration},
 		Default:     time.Minute,
 		Example:     "30s",
@@ -365,7 +365,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "leaveOnStop",
-		Field: func(s *config.Settings) any { return &s.LeaveOnStop },
+		Field:      func(s *config.Settings) any { return &s.LeaveOnStop },
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
@@ -374,7 +374,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "membership",
-		Field: func(s *config.Settings) any { return &s.Membership },
+		Field:      func(s *config.Settings) any { return &s.Membership },
 		Type:       choice(config.MembershipLocal, config.MembershipGroups),
 		Default:    config.MembershipLocal,
 		Example:    "egressgroup",
@@ -386,7 +386,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "auditEvery",
-		Field: func(s *config.Settings) any { return &s.AuditEvery },
+		Field:      func(s *config.Settings) any { return &s.AuditEvery },
 		Type:       Type{Kind: Duration},
 		Default:    time.Minute,
 		Example:    "5m",
@@ -397,7 +397,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "hostRulesFirst",
-		Field: func(s *config.Settings) any { return &s.HostRulesFirst },
+		Field:      func(s *config.Settings) any { return &s.HostRulesFirst },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -409,7 +409,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "acceptVirtualSources",
-		Field: func(s *config.Settings) any { return &s.AcceptVirtualSources },
+		Field:      func(s *config.Settings) any { return &s.AcceptVirtualSources },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -419,7 +419,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "fastPath",
-		Field: func(s *config.Settings) any { return &s.FastPath },
+		Field:      func(s *config.Settings) any { return &s.FastPath },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -430,7 +430,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "untrackedGossip",
-		Field: func(s *config.Settings) any { return &s.UntrackedGossip },
+		Field:      func(s *config.Settings) any { return &s.UntrackedGossip },
 		Type:       Type{Kind: Bool},
 		Default:    true,
 		Simulation: Simulated,
@@ -442,7 +442,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "dropAntreaProtection",
-		Field: func(s *config.Settings) any { return &s.DropAntreaProtection },
+		Field:      func(s *config.Settings) any { return &s.DropAntreaProtection },
 		Type:       Type{Kind: Bool},
 		Simulation: NotSimulated,
 		Assumption: "no node runs Antrea",
@@ -452,7 +452,7 @@ var Table = []Setting{
 	},
 	{
 		Name:       "hardwareOffload",
-		Field: func(s *config.Settings) any { return &s.HardwareOffload },
+		Field:      func(s *config.Settings) any { return &s.HardwareOffload },
 		Type:       Type{Kind: Bool},
 		Simulation: NotSimulated,
 		Assumption: "network cards forward as Open vSwitch does",

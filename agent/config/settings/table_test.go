@@ -22,7 +22,9 @@ func TestEachFieldHasItsRow(t *testing.T) {
 	var values config.Settings
 	var fields []any
 	for field, value := range reflect.ValueOf(&values).Elem().Fields() {
-		i := slices.IndexFunc(settings.Table, func(s settings.Setting) bool { return strings.EqualFold(s.Name, field.Name) })
+		i := slices.IndexFunc(settings.Table, func(s settings.Setting) bool {
+			return strings.EqualFold(s.Name, field.Name)
+		})
 		g.Expect(i).To(BeNumerically(">=", 0), "the field %s needs a row in Table", field.Name)
 		g.Expect(settings.Table[i].Field(&values)).To(BeIdenticalTo(value.Addr().Interface()), field.Name)
 		fields = append(fields, field)

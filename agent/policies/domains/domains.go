@@ -53,7 +53,6 @@ type Domains struct {
 	counts     Counts
 }
 
-
 // Counts has the values of the metrics about the DNS replies that the agent caches for network policies.
 type Counts struct {
 	// Addresses is the current number of cached pairs of a Pod and an address.

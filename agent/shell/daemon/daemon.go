@@ -210,7 +210,7 @@ func (n *node) close() {
 func (n *node) handle(ev any) { n.dispatch(ev) }
 
 // postSynced tells the loop that it has received the initial state of the node's ports, links or addresses. Each
-// argument names one of these, such as tables.FactPorts, and results in one SyncedEvent.
+// argument names one of these, such as state.Ports, and results in one SyncedEvent.
 func (n *node) postSynced(facts ...string) {
 	n.q.Post(func() {
 		for _, f := range facts {

@@ -10,7 +10,8 @@ import (
 )
 
 func TestEncryptionIsRefused(t *testing.T) {
-	required := &settings.File{Encryption: "required", ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
+	required := &settings.File{Encryption: "required",
+		ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
 	hybrid := &settings.File{Encryption: "preferred", TrafficMode: "hybrid"}
 	offloaded := &settings.File{Encryption: "required", HardwareOffload: true}
 	if err := required.Validate(); err != nil {

@@ -126,8 +126,9 @@ func BenchmarkPolicyChange(b *testing.B) {
 	stop := start(b, node.options)
 	pods, ips := node.addPods(b)
 	settled(b, node.options.StatusSocket, node.api)
-	bare, err := ovs.Connect(context.Background(), ovs.Config{Bridge: node.options.Bridge, Database: node.options.Database,
-		OpenFlow: node.options.OpenFlow, Control: node.options.Control, Post: func(f func()) { f() }})
+	bare, err := ovs.Connect(context.Background(),
+		ovs.Config{Bridge: node.options.Bridge, Database: node.options.Database,
+			OpenFlow: node.options.OpenFlow, Control: node.options.Control, Post: func(f func()) { f() }})
 	if err != nil {
 		b.Fatal(err)
 	}

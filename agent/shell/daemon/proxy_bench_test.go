@@ -279,8 +279,9 @@ func (node *realNode) get(url string) (text string) {
 func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	connect := func(node *realNode) *ovs.Switch {
 		o := node.options
-		sw, err := ovs.Connect(context.Background(), ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
-			Control: o.Control, Post: func(f func()) { f() }})
+		sw, err := ovs.Connect(context.Background(),
+			ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
+				Control: o.Control, Post: func(f func()) { f() }})
 		if err != nil {
 			tb.Fatal(err)
 		}

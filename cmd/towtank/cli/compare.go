@@ -65,7 +65,6 @@ type backendRun struct {
 
 func (s *backendRun) Step(x runner.Step) { s.steps = append(s.steps, x) }
 
-
 func (s *backendRun) End(e runner.End) { s.end = e }
 
 // compare runs the scenario file at path twice: in the simulator, and on the named backend. It prints the first step

@@ -201,7 +201,6 @@ func (l *lastStepObserver) addFailure(line string) {
 	}
 }
 
-
 // printFailures prints up to maxFailures recorded failures, followed by the towtank run command that explains them.
 func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) {
 	for _, line := range l.failed[:min(len(l.failed), maxFailures)] {

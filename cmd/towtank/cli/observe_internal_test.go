@@ -105,8 +105,6 @@ metadata: {name: web}
 spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, egressIP: 172.18.0.60}
 `
 
-
-
 // runObservedShop runs the scenario observedShop, and returns its cluster.
 func runObservedShop(t *testing.T) *observedWorld {
 	t.Helper()

@@ -270,8 +270,6 @@ func (l *tailObserver) Step(s runner.Step) {
 	}
 }
 
-
-
 // noEndObserver prints a run as text but omits the final result line, which the caller prints itself.
 type noEndObserver struct{ *report.Text }
 

@@ -17,8 +17,8 @@ const (
 	maxEdgeLabels = 32 // ports of one edge, and likewise its reasons
 )
 
-// Graph aggregates observed connections into the vertices and edges that the web page draws; see internal/view/page/js/graph.js.
-// It is safe for concurrent use.
+// Graph aggregates observed connections into the vertices and edges that the web page draws; see
+// internal/view/page/js/graph.js. It is safe for concurrent use.
 type Graph struct {
 	mu        sync.Mutex
 	output    graphJSON

@@ -105,4 +105,4 @@ type lastStepObserver struct {
 	last runner.Step
 }
 
-func (l *lastStepObserver) Step(s runner.Step)       { l.last = s }
+func (l *lastStepObserver) Step(s runner.Step) { l.last = s }

@@ -37,7 +37,8 @@ func (p *Plan) translateAdminPolicy(o *untyped.Object) {
 			}
 		}
 	}
-	translated := &untyped.Object{Manifest: o.Manifest, Kind: string(kube.KindClusterNetworkPolicy), Name: o.Name, Live: o.Live}
+	translated := &untyped.Object{Manifest: o.Manifest, Kind: string(kube.KindClusterNetworkPolicy), Name: o.Name,
+		Live: o.Live}
 	for n := 2; p.byID[translated.ID()] != nil || p.InputIDs[translated.ID()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
 		translated.Name = fmt.Sprint(strings.TrimRight(o.Name[:min(len(o.Name), room)], "."), "-", n)

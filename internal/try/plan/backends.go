@@ -85,7 +85,8 @@ func (p *Plan) routeOf(o *untyped.Object) (r Route) {
 	for _, parent := range o.Maps("spec", "parentRefs") {
 		r.Gateways = append(r.Gateways, parent.Text("name"))
 		if gateway := p.gatewayOf(o, parent); gateway != nil {
-			add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", untyped.GatewayAPI), "controllerName")
+			add(gateway.Text("spec", "gatewayClassName"), p.ofKind("GatewayClass", untyped.GatewayAPI),
+				"controllerName")
 		}
 	}
 	return r

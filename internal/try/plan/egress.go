@@ -213,7 +213,9 @@ func (p *Plan) UntestedEgressRemovals(earlier *Plan, tested map[string]bool) (ou
 // keepsRanges reports whether the later version of a pool contains each range of the earlier version.
 func keepsRanges(before, after untyped.Fields) bool {
 	now := rangesOf(&untyped.Object{Fields: after})
-	return !slices.ContainsFunc(rangesOf(&untyped.Object{Fields: before}), func(r addrRange) bool { return !now.covers(r) })
+	return !slices.ContainsFunc(rangesOf(&untyped.Object{Fields: before}), func(r addrRange) bool {
+		return !now.covers(r)
+	})
 }
 
 // keepsSubnet reports whether two versions of a pool describe the same subnet. An omitted VLAN equals VLAN 0.

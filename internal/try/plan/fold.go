@@ -122,7 +122,8 @@ func (s *foldAnalysis) chooseAssignedPods(
 // choosePerNode returns the Pods of the group c that stay when the cluster is shrunk: up to podsPerClass Pods on each
 // remaining node. A node remains if the map targets maps it to itself. Each chosen Pod is added to keptPods, with its
 // node. Ignoring the removed nodes is safe, because interchangeable nodes have the same number of the group's Pods.
-func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptPods map[*untyped.Object]*node) []*untyped.Object {
+func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node,
+	keptPods map[*untyped.Object]*node) []*untyped.Object {
 	var chosen []*untyped.Object
 	count := map[*node]int{}
 	for _, pod := range c.pods {
@@ -138,7 +139,8 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptP
 // choosePair returns the two Pods of the group c that stay when the cluster is shrunk, or the group's only Pod. Each
 // chosen Pod is added to keptPods, with its new node. The two Pods get different nodes, unless the whole group was on
 // one node. The map targets gives, for each original node, the remaining node that takes its Pods.
-func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods map[*untyped.Object]*node) []*untyped.Object {
+func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node,
+	keptPods map[*untyped.Object]*node) []*untyped.Object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
 	keptPods[first] = target

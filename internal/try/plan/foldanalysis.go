@@ -218,7 +218,8 @@ func (s *foldAnalysis) backends(svc *untyped.Object) []*untyped.Object {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(candidates), func(o *untyped.Object) bool {
-		return o.Pod() == nil || o.Namespace != svc.Namespace || !untyped.Selects(selector, o.Pod().Map("metadata", "labels"))
+		return o.Pod() == nil || o.Namespace != svc.Namespace ||
+			!untyped.Selects(selector, o.Pod().Map("metadata", "labels"))
 	})
 }
 
@@ -535,7 +536,8 @@ func (s *foldAnalysis) checkScheduled() {
 //
 // The map ownerCache saves work between calls. It maps a label to the ID of the only workload that has the label, or to
 // "several" if there is more than one.
-func (s *foldAnalysis) selectsOnlyOwnWorkload(o *untyped.Object, term untyped.Fields, ownerCache map[string]string) bool {
+func (s *foldAnalysis) selectsOnlyOwnWorkload(o *untyped.Object, term untyped.Fields,
+	ownerCache map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
@@ -552,7 +554,8 @@ func (s *foldAnalysis) selectsOnlyOwnWorkload(o *untyped.Object, term untyped.Fi
 	return slices.ContainsFunc(required, func(label string) bool {
 		if list := s.byLabel[label]; ownerCache[label] == "" && len(list) > 0 {
 			ownerCache[label] = ownerOf(list[0])
-			if slices.ContainsFunc(list, func(other *untyped.Object) bool { return ownerOf(other) != ownerCache[label] }) {
+			hasOtherOwner := func(other *untyped.Object) bool { return ownerOf(other) != ownerCache[label] }
+			if slices.ContainsFunc(list, hasOtherOwner) {
 				ownerCache[label] = "several"
 			}
 		}

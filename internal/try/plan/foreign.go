@@ -139,7 +139,8 @@ func (p *Plan) recordForeignPolicy(o *untyped.Object) {
 	switch o.Kind + " " + o.Group() {
 	case "CiliumNetworkPolicy " + ciliumAPI, "CiliumClusterwideNetworkPolicy " + ciliumAPI:
 		selects, f.Ingress, f.Egress = ciliumScope(o)
-	case "NetworkPolicy " + untyped.CalicoAPI, "NetworkPolicy " + untyped.CalicoCRDAPI, "GlobalNetworkPolicy " + untyped.CalicoAPI,
+	case "NetworkPolicy " + untyped.CalicoAPI, "NetworkPolicy " + untyped.CalicoCRDAPI,
+		"GlobalNetworkPolicy " + untyped.CalicoAPI,
 		"GlobalNetworkPolicy " + untyped.CalicoCRDAPI:
 		selects, f.Ingress, f.Egress = calicoScope(o, p.hasHostEndpoints)
 	case "NetworkPolicy " + antreaAPI, "ClusterNetworkPolicy " + antreaAPI:

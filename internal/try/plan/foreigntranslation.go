@@ -28,7 +28,9 @@ func (p *Plan) translateForeignPolicies() {
 		(p.RunsCilium && slices.ContainsFunc(p.all, isCalico)) {
 		return
 	}
-	hasSets := slices.ContainsFunc(p.all, func(o *untyped.Object) bool { return strings.HasSuffix(o.Kind, "NetworkSet") })
+	hasSets := slices.ContainsFunc(p.all, func(o *untyped.Object) bool {
+		return strings.HasSuffix(o.Kind, "NetworkSet")
+	})
 	for i := range p.Foreign {
 		f := &p.Foreign[i]
 		o := p.customObjects[f.ID]
@@ -64,7 +66,9 @@ func (p *Plan) checkNamedServices() {
 		o := p.customObjects[f.ID]
 		check := func(field, namespace, name string) {
 			namespace = cmp.Or(namespace, o.Namespace)
-			isServiceInNamespace := func(s *untyped.Object) bool { return s.Is(kube.KindService) && s.Namespace == namespace }
+			isServiceInNamespace := func(s *untyped.Object) bool {
+				return s.Is(kube.KindService) && s.Namespace == namespace
+			}
 			isOfSystem := namespace == "kube-system" || (namespace == "default" && name == "kubernetes")
 			if name != "" && !isOfSystem && p.byID["Service "+namespace+"/"+name] == nil &&
 				slices.ContainsFunc(p.kept, isServiceInNamespace) &&

@@ -99,7 +99,8 @@ func (p *Plan) gatewayOf(route *untyped.Object, parent untyped.Fields) *untyped.
 }
 
 func isGateway(parent untyped.Fields) bool {
-	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), untyped.GatewayAPI) == untyped.GatewayAPI
+	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" &&
+		cmp.Or(parent.Text("group"), untyped.GatewayAPI) == untyped.GatewayAPI
 }
 
 // lacksGateway reports whether a reference to a Gateway that is not in the input is probably a mistake. The argument
@@ -123,7 +124,8 @@ var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "H
 // listenerAdmits checks whether a listener of the gateway accepts the route, judging by the listener's protocol and
 // allowedRoutes. The answer is policy.Maybe if it depends on the labels of a Namespace that the input lacks. Unless the
 // answer is policy.Yes, the string "why" gives the reason.
-func (p *Plan) listenerAdmits(gateway *untyped.Object, listener untyped.Fields, route *untyped.Object) (why string, _ policy.Match) {
+func (p *Plan) listenerAdmits(gateway *untyped.Object, listener untyped.Fields,
+	route *untyped.Object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
 	listedKinds := untyped.FieldOfEach(allowed.Maps("kinds"), "kind")
 	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], listedKinds} {

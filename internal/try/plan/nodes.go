@@ -240,7 +240,8 @@ func requiredNodeLabels(spec untyped.Fields) labels.Set {
 func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {
-		o = &untyped.Object{Kind: string(kube.KindNode), Name: n.name, Fields: untyped.Fields{"apiVersion": "v1", "kind": "Node"}}
+		o = &untyped.Object{Kind: string(kube.KindNode), Name: n.name,
+			Fields: untyped.Fields{"apiVersion": "v1", "kind": "Node"}}
 		p.kept = append(p.kept, o)
 		o.EnsureMap("metadata")
 		for key, value := range n.labels {

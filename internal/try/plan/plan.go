@@ -167,8 +167,9 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		Real:    real, Ignored: map[string][]string{},
 		Objects: map[string]untyped.Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
 		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*untyped.Object]bool{},
-		byID: map[string]*untyped.Object{}, customObjects: map[string]*untyped.Object{}, omittedCounts: map[string]int{},
-		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
+		byID: map[string]*untyped.Object{}, customObjects: map[string]*untyped.Object{},
+		omittedCounts: map[string]int{},
+		World:         World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
 	for _, text := range real.Warnings {
 		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})

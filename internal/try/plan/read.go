@@ -58,7 +58,8 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 func (p *Plan) labelNamespaces() {
 	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
 		if p.byID["Namespace "+name] == nil {
-			text := untyped.AsJSON(untyped.Fields{"apiVersion": "v1", "kind": "Namespace", "metadata": untyped.Fields{"name": name}})
+			text := untyped.AsJSON(untyped.Fields{"apiVersion": "v1", "kind": "Namespace",
+				"metadata": untyped.Fields{"name": name}})
 			list, _ := kube.ReadManifests([]byte(text), "managedNamespaceMetadata") // it is valid JSON
 			p.add(&list[0], "")
 		}
@@ -103,7 +104,8 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		}
 		id += " " + o.Group()
 	}
-	p.hasHostEndpoints = p.hasHostEndpoints || (o.Kind == "HostEndpoint" && strings.HasSuffix(o.Group(), untyped.CalicoAPI))
+	p.hasHostEndpoints = p.hasHostEndpoints ||
+		(o.Kind == "HostEndpoint" && strings.HasSuffix(o.Group(), untyped.CalicoAPI))
 	if before := p.byID[id]; before != nil && o.Name != "" {
 		p.applyOverLive(o, before)
 		p.Unchecked = append(p.Unchecked, unchecked.HiddenCopy(before, o)...)

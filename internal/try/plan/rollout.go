@@ -56,7 +56,8 @@ func (p *Plan) filterForRollout() {
 			})
 			return recreated || o.Text("metadata", "annotations", "helm.sh/hook") != ""
 		}
-		return o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress, untyped.KindJob, untyped.KindCronJob) ||
+		return o.Is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress) ||
+			o.Is(untyped.KindJob, untyped.KindCronJob) ||
 			o.IsAdminPolicy()
 	})
 	if len(p.all) == 0 {

@@ -121,7 +121,8 @@ func (p *Plan) readSettings() {
 //     other agents may not enforce policies.
 //   - No real agent enforces policies. The result mode is then the real agents' value, and configMap is the ConfigMap
 //     that sets that value, if any.
-func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string, configMap *untyped.Object, caveats []string) {
+func (p *Plan) chooseMode(found settingsSources,
+	bundleMode string) (mode string, configMap *untyped.Object, caveats []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
 	if found.bundle || len(found.configMaps) == 0 {
@@ -188,7 +189,8 @@ func (p *Plan) findSettings() (found settingsSources) {
 		func(o *untyped.Object) bool { return !o.Is("ConfigMap") || o.Name != untyped.AgentName })
 	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
 		found.bundle = false
-		if o := cmp.Or(p.byID["ConfigMap kube-system/"+untyped.AgentName], usual[0]); !slices.Contains(found.configMaps, o) {
+		o := cmp.Or(p.byID["ConfigMap kube-system/"+untyped.AgentName], usual[0])
+		if !slices.Contains(found.configMaps, o) {
 			found.configMaps = append(found.configMaps, o)
 		}
 	}
@@ -199,7 +201,9 @@ func (p *Plan) findSettings() (found settingsSources) {
 					"namespace", o.ID())
 		}
 	}
-	slices.SortStableFunc(found.configMaps, func(a, b *untyped.Object) int { return enforcingLast(a) - enforcingLast(b) })
+	slices.SortStableFunc(found.configMaps, func(a, b *untyped.Object) int {
+		return enforcingLast(a) - enforcingLast(b)
+	})
 	return found
 }
 

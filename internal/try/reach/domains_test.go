@@ -105,7 +105,6 @@ func (m mustPass) Step(s runner.Step) {
 
 func (m mustPass) Invariant(i runner.Invariant) { m.t.Errorf("%+v", i) }
 
-
 func TestExpectationsWithDomainNames(t *testing.T) {
 	input := named + deployment("old", 1, "", "") + service("db", "old", "", "{port: 80}") +
 		egressPolicy("old", acceptDNS, "{action: Accept, to: [{networks: [52.0.0.0/8]}]},")

@@ -187,8 +187,6 @@ func (s *Session) runUntilStep(q Request) error {
 
 var errNoCluster = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
 
-
-
 func (s *Session) try(q Request) (*record.Packet, error) {
 	step, err := lang.ParseStep("probe " + q.From + " -> " + q.To)
 	if err != nil {

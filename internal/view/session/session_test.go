@@ -24,8 +24,6 @@ func read(t testing.TB, path string) string {
 	return string(data)
 }
 
-
-
 // Recording changes nothing in a run: its event log has the same hash.
 func TestRecordedRunIsTheSame(t *testing.T) {
 	for _, path := range []string{first, "../../../scenarios/tour/faults.scenario"} {

@@ -14,8 +14,9 @@ import (
 // internal/view/site/recorder.
 const bugVariable = mutant.Variable
 
-// buildRecorder builds the program internal/view/site/recorder in dir, and returns its path. The binary's agent contains the bugs
-// that the given examples demonstrate. The environment variable bugVariable enables one of these bugs at run time.
+// buildRecorder builds the program internal/view/site/recorder in dir, and returns its path. The binary's agent
+// contains the bugs that the given examples demonstrate. The environment variable bugVariable enables one of these bugs
+// at run time.
 func buildRecorder(bugs []gallery.Example, dir string) (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {

@@ -181,7 +181,7 @@ func (s *sourceImporter) Import(path string) (*types.Package, error) {
 		if err != nil {
 			return nil, err
 		}
-		if name == "deepcopy.go" { // it mentions every field
+		if name == "zz_generated.deepcopy.go" { // it mentions every field
 			for _, declaration := range f.Decls {
 				if function, isFunction := declaration.(*ast.FuncDecl); isFunction {
 					function.Body.List = []ast.Stmt{&ast.ForStmt{Body: &ast.BlockStmt{}}}
@@ -200,7 +200,7 @@ func (s *sourceImporter) check(path string, files []*ast.File) (*types.Package, 
 	}
 	var failure error
 	config := types.Config{Importer: s, Error: func(err error) {
-		if !err.(types.Error).Soft { // the emptied functions of deepcopy.go leave unused imports
+		if !err.(types.Error).Soft { // the emptied deep copies leave unused imports
 			failure = cmp.Or(failure, err)
 		}
 	}}

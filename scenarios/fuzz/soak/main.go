@@ -1,6 +1,6 @@
 // Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has
-// reached. Each of them needs a reason in scenarios/fuzz/soak/unreached.txt, or the run fails. It also fails if an invariant
-// rule was checked too rarely, or if one of the exemptions was never used.
+// reached. Each of them needs a reason in scenarios/fuzz/soak/unreached.txt, or the run fails. It also fails if an
+// invariant rule was checked too rarely, or if one of the exemptions was never used.
 //
 //	go run ./scenarios/fuzz/soak -- --seeds 1..1000
 //

@@ -23,7 +23,6 @@ type Result struct {
 	Symptom
 }
 
-
 // Symptom distinguishes violations of one invariant, without names and addresses. The shrinker compares it.
 type Symptom struct {
 	Rule *Rule

@@ -13,8 +13,6 @@ import (
 	"towtank/sim"
 )
 
-
-
 // tshark reads a capture without errors. The frames are in order, and carry the names of nodes and Pods and of the
 // objects whose flows matched. Capturing does not change the run's log hash.
 func TestTsharkReadsACapture(t *testing.T) {

@@ -69,7 +69,8 @@ func Compare(oldList, newList []Part) (f finding.Finding, differs bool) {
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
 	case len(oldList) > 0 && len(newList) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, oldList[0].whole):
-	case len(oldList) > 0 && u.IsHarmless != nil && u.IsHarmless(oldList[0].Content.(untyped.Fields), u.Content.(untyped.Fields)):
+	case len(oldList) > 0 && u.IsHarmless != nil &&
+		u.IsHarmless(oldList[0].Content.(untyped.Fields), u.Content.(untyped.Fields)):
 	case len(oldList) > 0 && len(newList) > 0:
 		fields := changedFields(oldList[0].Content, u.Content, oldList[0].Live && !u.Live)
 		how = "has changed"

@@ -399,7 +399,8 @@ func contentOf(o *untyped.Object) any {
 	if o.Kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(untyped.AsJSON(o.Fields["data"], o.Fields["stringData"]))))
 	}
-	return map[string]any(withoutPaths(untyped.Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
+	return map[string]any(withoutPaths(untyped.Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]},
+		knownReleaseFields))
 }
 
 // HiddenCopy returns a part for the object "hidden", which the later object "by" with the same ID replaces in the

@@ -38,9 +38,9 @@ func ServiceOfIngress(backend Fields) Fields {
 const GatewayAPI = "gateway.networking.k8s.io"
 
 const (
-	CalicoAPI = "projectcalico.org"
+	CalicoAPI    = "projectcalico.org"
 	CalicoCRDAPI = "crd.projectcalico.org"
-	PolicyAPI = "policy.networking.k8s.io"
+	PolicyAPI    = "policy.networking.k8s.io"
 )
 
 // maxActionRuns limits how often the action may change in the rules of one AdminNetworkPolicy or
@@ -60,7 +60,7 @@ func FieldOfEach(list []Fields, field string) (out []string) {
 }
 
 const (
-	AgentName = "towtank-agent"
+	AgentName    = "towtank-agent"
 	SettingsFile = "settings.yaml"
 )
 
@@ -68,10 +68,10 @@ const (
 var ScalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
 
 const (
-	KindCronJob kube.Kind = "CronJob"
-	KindJob kube.Kind = "Job"
-	KindBaseline = "BaselineAdminNetworkPolicy"
-	KindAdmin = "AdminNetworkPolicy"
+	KindCronJob  kube.Kind = "CronJob"
+	KindJob      kube.Kind = "Job"
+	KindBaseline           = "BaselineAdminNetworkPolicy"
+	KindAdmin              = "AdminNetworkPolicy"
 )
 
 // NativeWorkloadKinds are the workload kinds for which the simulated cluster has controllers.
