@@ -38,10 +38,6 @@ const maxBuckets = 600
 // that gives each endpoint at least minSlotsPerEndpoint of them.
 func slotCount(n int) int { return 1 << bits.Len(uint(n*minSlotsPerEndpoint-1)) }
 
-// Parts returns the maximum number of subgroups into which an OpenFlow group of up to n Service endpoints is split, or
-// 0 if it is not split. It uses the default limits on the size of a group.
-func Parts(n int) int { return limitsOf(nil).parts(n) }
-
 // Parts returns the maximum number of subgroups into which an OpenFlow group with the given number of Service endpoints
 // is split, or 0 if it is not split. It uses the limits on the size of a group from the node's configuration.
 func (n *Node) Parts(endpoints int) int { return limitsOf(n.Cfg).parts(endpoints) }

@@ -16,7 +16,7 @@ func TestSlotsAreDistributedEvenly(t *testing.T) {
 	}
 	for _, n := range counts {
 		s := &Service{SubGroups: func(_ uint32, i int) uint32 {
-			if i >= Parts(n) {
+			if i >= limitsOf(nil).parts(n) {
 				t.Fatalf("%d endpoints: part %d has no id", n, i)
 			}
 			return 2 + uint32(i)
@@ -30,7 +30,7 @@ func TestSlotsAreDistributedEvenly(t *testing.T) {
 		s.addWeightedGroup(l, 1, 1, endpoints)
 		for _, o := range l.Objects() {
 			g, ok := o.(*of.Group)
-			if !ok || (g.ID() == 1 && Parts(n) > 0) {
+			if !ok || (g.ID() == 1 && limitsOf(nil).parts(n) > 0) {
 				continue
 			}
 			sum := 0

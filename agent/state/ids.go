@@ -242,10 +242,6 @@ func (m *Marks) Settled(isUsed func(mark uint16) bool) {
 	clear(m.waiting)
 }
 
-// Retry reports whether any Egress IP that could not get a packet mark earlier may get one now. TakeRetry returns those
-// IPs.
-func (m *Marks) Retry() bool { return len(m.retry) > 0 }
-
 // TakeRetry returns the sorted Egress IPs for which the method Mark has failed, and which may get a packet mark now
 // because one has become free. It then forgets these IPs, so the next call does not return them again.
 func (m *Marks) TakeRetry() []netip.Addr {

@@ -16,8 +16,8 @@ func TestFreedMarkIsNotReusedEarly(t *testing.T) {
 	}
 	m.Free(a)
 	m.Settled(func(uint16) bool { return true }) // the flow of a Pod could not be changed
-	if mark, err := m.Mark(b); err == nil || m.Retry() {
-		t.Fatalf("%s got the mark %d while a flow has it, retry %t", b, mark, m.Retry())
+	if mark, err := m.Mark(b); err == nil || len(m.retry) > 0 {
+		t.Fatalf("%s got the mark %d while a flow has it, retry %t", b, mark, len(m.retry) > 0)
 	}
 	m.Settled(func(uint16) bool { return false })
 	if ips := m.TakeRetry(); len(ips) != 1 || ips[0] != b {

@@ -65,4 +65,7 @@ func TestRetiredOptionsDoNotChangeARun(t *testing.T) {
 	g.Expect(older.Notes).To(HaveExactElements(
 		HaveField("Text", HavePrefix(`defaults is retired, so the value "0.5" has no effect`)),
 		HaveField("Text", HaveSuffix("a pool address always lives on the network card of its subnet"))))
+
+	retiredStep := run("", "protocol n1 3\n")
+	g.Expect(retiredStep.Notes).To(HaveExactElements(HaveField("Text", HavePrefix("protocol is retired"))))
 }

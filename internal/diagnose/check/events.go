@@ -113,7 +113,7 @@ func isResolved(warning *corev1.Event, node *corev1.Node, agent *corev1.Pod) boo
 		return eventTime(warning).Before(readyAt)
 	case "InternalIPFromPool":
 		return !reportsPoolAddress(node)
-	case "NodeIsolated", "OutsideClusterCIDRs": // a new process reports these again at once
+	case "NodeIsolated", "OutsideClusterCIDRs", "PeerTooOld": // a new process reports these again at once
 		return eventTime(warning).Before(startTime(agent))
 	}
 	// A new process needs up to two minutes to repeat the other warnings, so only an Event ends them. See Pass in

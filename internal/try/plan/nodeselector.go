@@ -16,8 +16,8 @@ type nodeSelector []labels.Requirement
 // nodeSelectorOf parses the nodeSelector of a pool. The result is empty for an invalid selector, which the simulated
 // cluster reports later.
 func nodeSelectorOf(pool untyped.Fields) nodeSelector {
-	nodeSelector := untyped.DecodeAs[metav1.LabelSelector](pool.Map("spec", "nodeSelector"))
-	selector, err := metav1.LabelSelectorAsSelector(nodeSelector)
+	labelSelector := untyped.DecodeAs[metav1.LabelSelector](pool.Map("spec", "nodeSelector"))
+	selector, err := metav1.LabelSelectorAsSelector(labelSelector)
 	if err != nil {
 		return nil
 	}
