@@ -19,7 +19,8 @@ var layers = []string{
 
 // concerns share state only through the tables and the Store.
 var concerns = []string{
-	"agent/addresses", "agent/egress", "agent/nodes", "agent/pods", "agent/policies", "agent/services",
+	"agent/addresses", "agent/egress", "agent/nodes", "agent/observe", "agent/pods", "agent/policies",
+	"agent/services",
 }
 
 // layerOf returns the index of a package's layer, or -1 if it has none.

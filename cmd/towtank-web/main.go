@@ -5,6 +5,7 @@
 package main
 
 import (
+	"context"
 	"runtime/debug"
 	"syscall/js"
 
@@ -16,7 +17,7 @@ func main() {
 	debug.SetGCPercent(600)
 	var s session.Session
 	js.Global().Set("towtank", js.FuncOf(func(_ js.Value, args []js.Value) any {
-		return string(s.JSON([]byte(args[0].String())))
+		return string(s.JSON(context.Background(), []byte(args[0].String())))
 	}))
 	js.Global().Call("towtankReady")
 	select {}

@@ -1,7 +1,7 @@
 // Package ctscan defines how the agent reads conntrack: as a stream of small batches, without TCP, and limited to the
 // networks that a change has affected. The drivers and the simulator implement [Scanner].
 //
-// The handover of an Egress IP needs whole lists, including TCP, and uses [OpenConnections] instead.
+// The handover of an Egress IP needs whole lists, including TCP, and uses the host's OpenConnections instead.
 package ctscan
 
 import (

@@ -103,7 +103,8 @@ type Switch struct {
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
-// Connect is like Connect, but ctx can cancel the first attempt. The context is not used after that.
+// Connect connects to the bridge. If the connection is lost later, the Switch reconnects until Close is called. ctx can
+// cancel only the first attempt.
 func Connect(ctx context.Context, cfg Config) (*Switch, error) {
 	s := &Switch{cfg: cfg, reportedPorts: map[string]datapath.PortEvent{}}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())

@@ -264,7 +264,7 @@ func whySkipStep(st lang.Step) string {
 		if podAddresses.Contains(s.IP) {
 			return "it names an address of a Pod network, and the cluster's nodes have others"
 		}
-	case lang.ExpectRecords:
+	case lang.Observe, lang.ExpectRecords:
 		return "this backend does not read the agents' records"
 	case lang.ExpectWrites:
 		return "the agents of a real cluster have others' work, too: what they write is not counted"

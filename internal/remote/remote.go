@@ -44,7 +44,8 @@ type Cluster struct {
 	Metadata metadata.Interface
 }
 
-// Connect is like Connect, but uses the named kubeconfig context. "" selects the current context.
+// Connect creates clients for the cluster of the named context in the file kubeconfig. "" selects the current context,
+// or the file that kubectl would use. It sends no request to the API server.
 func Connect(kubeconfig, context string) (*Cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig

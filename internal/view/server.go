@@ -97,7 +97,7 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 			s = &background
 		}
 		s.Lock()
-		answer := s.JSONContext(r.Context(), data)
+		answer := s.JSON(r.Context(), data)
 		s.Unlock()
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(answer)

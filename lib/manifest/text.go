@@ -14,7 +14,9 @@ const byteOrderMark = "\ufeff"
 // unless such a mark says that it is UTF-16, and invalid bytes become U+FFFD.
 func NewTextReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
 
-func newDecoder() transform.Transformer { return unicode.BOMOverride(unicode.UTF8.NewDecoder()) }
+func newDecoder() transform.Transformer {
+	return transform.Chain(unicode.BOMOverride(transform.Nop), unicode.UTF8.NewDecoder())
+}
 
 // Text decodes the content of a file as NewTextReader does, and converts its line endings to "\n".
 func Text(data []byte) []byte {

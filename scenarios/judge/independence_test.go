@@ -26,8 +26,17 @@ var oracleFilesByPackage = map[string][]string{
 }
 
 // allowedAgentPackages are the packages of the agent whose types and constants the oracles may use: the API objects,
-// the events that the agent receives, and the values of its settings.
-var allowedAgentPackages = []string{"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/config"}
+// the events that the agent receives, the values of its settings, and the formats of what it reports.
+var allowedAgentPackages = []string{
+	"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/boundary/routerprobe",
+	"towtank/agent/config", "towtank/agent/observe/flowrecord", "towtank/agent/unit",
+}
+
+// allowedAgentFunctions only request, decode or print what the agent reports, and decide nothing.
+var allowedAgentFunctions = []string{
+	"towtank/agent/unit.Split", "towtank/agent/unit.KindOf", "(towtank/agent/unit.Keyed[K]).Key",
+	"(towtank/agent/observe/flowrecord.Query).Following", "(towtank/agent/observe/flowrecord.End).String",
+}
 
 func isAgentPackage(path string) bool { return strings.HasPrefix(path+"/", "towtank/agent/") }
 
@@ -55,7 +64,11 @@ func findAgentUses(fset *token.FileSet, imports types.Importer, files []*ast.Fil
 		}
 	}
 	for name, o := range info.Uses {
-		if f, ok := o.(*types.Func); ok && f.Pkg() != nil && isAgentPackage(f.Pkg().Path()) {
+		f, isFunction := o.(*types.Func)
+		if !isFunction || f.Pkg() == nil || !isAgentPackage(f.Pkg().Path()) {
+			continue
+		}
+		if !slices.Contains(allowedAgentFunctions, f.Origin().FullName()) {
 			note(name.Pos(), "uses "+f.FullName())
 		}
 	}

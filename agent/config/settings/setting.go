@@ -158,18 +158,14 @@ func (t *Type) zero() any {
 	return ""
 }
 
-// isUnset reports whether a value stands for an omitted setting. That is the case for an empty list, and for a zero
-// value that the setting does not accept.
+// isUnset reports whether a value stands for an omitted setting. That is the case for a zero value that the setting
+// does not accept. A list stays as it is, because an empty serviceCIDRs means something else than an omitted one.
 func (t *Type) isUnset(value any) bool {
 	switch t.Kind {
-	case Bool:
+	case Bool, Networks, ServicesOrIPs:
 		return false
 	case Number:
 		return value == 0 && t.Min > 0
-	case Networks:
-		return len(value.([]netip.Prefix)) == 0
-	case ServicesOrIPs:
-		return len(value.([]string)) == 0
 	}
 	return value == t.zero() && !t.CanBeOff
 }

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
-	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config/settings"
 )
@@ -41,10 +40,11 @@ func TestServiceCIDRs(t *testing.T) {
 				{Spec: networkingv1.ServiceCIDRSpec{CIDRs: []string{"192.0.2.0/24"}}},
 			}}, c.answer
 		})
-		o := Options{Settings: &settings.File{}, Kube: api}
-		if err := yaml.UnmarshalStrict([]byte("serviceCIDRs: "+cmp.Or(c.set, "[]")), o.Settings); err != nil {
+		file, err := settings.Parse([]byte("serviceCIDRs: " + cmp.Or(c.set, "[]")))
+		if err != nil {
 			t.Fatal(err)
 		}
+		o := Options{Settings: file, Kube: api}
 		found, err := serviceCIDRs(t.Context(), o, []netip.Addr{netip.MustParseAddr("192.0.2.11")})
 		if got := fmt.Sprint(found, " ", err); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,24 +20,35 @@ import (
 // firstEventDelay is how long after an agent has become ready its first Events about interfaces can be read.
 const firstEventDelay = podinterface.Grace + 5*time.Second
 
+// withoutInterfaceEvents matches the container images of Towtank 0.1 to 0.7, which record no Events about interfaces.
+var withoutInterfaceEvents = regexp.MustCompile(`:v?0\.[1-7](\D|$)`)
+
 // awaitInterfaceEvents waits until all ready agents have had the time to report Pods without an interface. It returns
-// an untested Check for the agents that ctx leaves no time for.
+// an untested Check for the agents that are too old to report them, and for those that ctx leaves no time for.
 func (f *clusterState) awaitInterfaceEvents(ctx context.Context) (out []Check) {
-	var starting []string
+	var old, starting []string
 	var delay time.Duration
 	for _, node := range slices.Sorted(maps.Keys(f.agents)) {
 		agent := f.agents[node]
 		since, isReady := readySince(agent)
 		remaining := min(firstEventDelay-time.Since(since), firstEventDelay) // the cluster's clock may be ahead
-		if isReady && remaining > 0 {
+		switch {
+		case withoutInterfaceEvents.MatchString(agent.Spec.Containers[0].Image):
+			old = append(old, node)
+		case isReady && remaining > 0:
 			starting = append(starting, node)
 			delay = max(delay, remaining)
 		}
 	}
-	if len(starting) > 0 && !pause(ctx, delay) {
-		text := fmt.Sprintf("cannot tell whether all Pods on %s have one: the agents have only just started; "+
-			"run check again", lists.Summarize(starting))
+	doubt := func(nodes []string, why string) {
+		text := fmt.Sprintf("cannot tell whether all Pods on %s have one: %s", lists.Summarize(nodes), why)
 		out = append(out, Check{What: "Interfaces", To: text, OK: true, Untested: true})
+	}
+	if len(old) > 0 {
+		doubt(old, "agents older than 0.8.0 do not report that")
+	}
+	if len(starting) > 0 && !pause(ctx, delay) {
+		doubt(starting, "the agents have only just started; run check again")
 	}
 	return out
 }

@@ -75,9 +75,10 @@ type runKey struct {
 	step   int
 }
 
-// JSONContext is like JSON, but can be cancelled. Once ctx is done, the simulation stops at its next event, and the
-// Response has an error. A table that compares two sets of manifests (Request.Against) cannot be cancelled.
-func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
+// JSON handles a JSON-encoded Request and returns the JSON-encoded Response. The Response has an error if the simulator
+// panics, or if ctx is done, which stops the simulation at its next event. A table that compares two sets of manifests
+// (Request.Against) cannot be cancelled.
+func (s *Session) JSON(ctx context.Context, request []byte) (response []byte) {
 	var r Response
 	s.canceler.ctx = ctx
 	defer func() {

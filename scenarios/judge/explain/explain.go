@@ -1,6 +1,6 @@
 // Package explain explains in one sentence why a connection got no answer, was answered by an unexpected Pod, or was
 // answered although it should have been dropped. It uses the Kubernetes objects, as a person with kubectl would, and
-// the last step of the packet's trace. Start reading at Cluster.Why. Package scenarios/judge/reason is its public API.
+// the last step of the packet's trace. Start reading at Cluster.Why.
 package explain
 
 import (

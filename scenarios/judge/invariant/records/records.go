@@ -172,6 +172,11 @@ func (c *Checker) usePort(p clientPort) bool {
 	return !used || c.world.Now()-at > longerThanAnyEntry
 }
 
+// saysDelivered reports whether a record with the verdict v claims that the network let the connection through.
+func saysDelivered(v flowrecord.Verdict) bool {
+	return v == flowrecord.Allowed || v == flowrecord.Audited
+}
+
 func recordLines(list []flowrecord.Record) (text string) {
 	for _, r := range list {
 		line, _ := json.Marshal(r) // it is plain data
@@ -220,7 +225,7 @@ func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 			// The probe's ARP request can release the waiting packets of another client, which uses the same ports.
 		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.flow.Proto), "6")):
 			return "it has a record of another protocol"
-		case x.result.Verdict == sim.OK && !r.Verdict.Delivered():
+		case x.result.Verdict == sim.OK && !saysDelivered(r.Verdict):
 			return "a connection that works is recorded as " + string(r.Verdict)
 		case r.Verdict == flowrecord.Audited && x.checker.world.Options().NetworkPolicy != config.PolicyAudit:
 			return "it is recorded as audited, but policies are not audited"
@@ -433,7 +438,7 @@ func AgainstConntrack(
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
 		dialled := cmp.Or(r.Dialled, server)
 		standIn := e.OrigDst.Addr().IsLinkLocalUnicast() || invariant.Unroutable(e.OrigDst.Addr())
-		same := r.Verdict.Delivered() && r.Client.Address == e.OrigSrc.Addr() && server.Addr() == e.ReplySrc.Addr() &&
+		same := saysDelivered(r.Verdict) && r.Client.Address == e.OrigSrc.Addr() && server.Addr() == e.ReplySrc.Addr() &&
 			(standIn || dialled.Addr() == e.OrigDst.Addr())
 		if e.Proto == packet.ProtoICMP || e.Proto == packet.ProtoICMPv6 {
 			return same && strings.HasPrefix(r.Protocol, "ICMP")
@@ -456,7 +461,7 @@ func AgainstConntrack(
 		}
 	}
 	for j, r := range records {
-		if !found[j] && r.Verdict.Delivered() && r.Time.After(cutoff) {
+		if !found[j] && saysDelivered(r.Verdict) && r.Time.After(cutoff) {
 			wrong = append(wrong, "conntrack has no entry for the record"+recordLines(records[j:j+1]))
 		}
 	}
