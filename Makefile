@@ -180,7 +180,7 @@ kube-proxy: ## Run scenarios with kube-proxy's own code (PART=soak: 500 fresh se
 
 # For another kind of cluster: CYCLONUS="-ipv6 -datapath system"
 cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus (CORE=1: its 112 default cases)
-	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(if $(IS_CORE),,-all) $(CYCLONUS)
+	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(if $(IS_CORE),, -all ) $(CYCLONUS)
 
 race: ## Run the race detector on packages that use goroutines (CORE=1: on the agent's shell and the drivers)
 ifneq ($(IS_CORE),)

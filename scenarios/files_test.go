@@ -67,10 +67,16 @@ func TestFiles(t *testing.T) {
 	wanted.check(t, passed && *allOptions && filesRun.Load() == int64(len(files)))
 }
 
+// judgedElsewhere are the folders whose files fail or get notes on purpose. The tests of package judge run them.
+var judgedElsewhere = []string{"judge/testdata/fails", "judge/testdata/passes", "judge/testdata/shrunk"}
+
 // scenarioFiles returns the paths of all scenario files below this directory.
 func scenarioFiles(t *testing.T) []string {
 	var files []string
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if slices.Contains(judgedElsewhere, filepath.ToSlash(path)) {
+			return fs.SkipDir
+		}
 		if strings.HasSuffix(path, ".scenario") {
 			files = append(files, filepath.ToSlash(path))
 		}

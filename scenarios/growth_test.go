@@ -32,8 +32,9 @@ func TestStateDoesNotOutliveObjects(t *testing.T) {
 }
 
 func compareRounds(t *testing.T, variant string) {
+	const nodes = "reads.Table[string,*towtank/agent/state.Node].rows"
 	few := sizesAfterRounds(t, variant, "2")
-	if few["state.State.Nodes"] == 0 || few["pools.Controller.synced"] == 0 {
+	if few[nodes] == 0 || few["pools.Controller.synced"] == 0 {
 		t.Fatalf("the state of the agents and the controller was not found: %v", few)
 	}
 	for field, size := range sizesAfterRounds(t, variant, "5") {

@@ -81,7 +81,7 @@ func TestRulesSurviveOldIPTables(t *testing.T) {
 			k.Do(probes...)
 
 			k.Do("agent n1 start").Settle().Do(probes...)
-			k.Do(`expect-dump n1 host has "-m mark --mark 0x0/0x1fff"`, "expect-clean n1")
+			k.Do(`expect-dump n1 host has "-m mark ! --mark 0x0/0x1fff"`, "expect-clean n1")
 		})
 	}
 }

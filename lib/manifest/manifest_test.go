@@ -40,6 +40,7 @@ var cases = []struct{ name, data, want string }{
 	{"documents", two, "A/ü@1 B/@4"},
 	{"UTF-16 of PowerShell", inUTF16(binary.LittleEndian, "\ufeff"+strings.ReplaceAll(two, "\n", "\r\n")),
 		"A/ü@1 B/@4"},
+	{"a mark and a Latin-1 byte", "\ufeffkind: A # caf\xe9\n", "A/@1"},
 	{"files with marks, put together", "\ufeffkind: A\n\ufeff---\n\ufeffkind: B\n", "A/@1 B/@3"},
 	{"Latin-1 in a comment", "# gr\xfc\xdfe\nkind: A\n", "A/@2"},
 	{"ends of documents", "%YAML 1.1\n--- # one\nkind: A\n...\nkind: B\n--- {kind: C}\n---\nnull\n", "A/@3 B/@5 C/@6"},

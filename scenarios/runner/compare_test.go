@@ -29,9 +29,9 @@ func TestUnseenPathOfOneConnection(t *testing.T) {
 		{"another node", sim.Result{Verdict: sim.Drop, Via: "n1"}, true},
 		{"a request that was never sent", sim.Result{Verdict: sim.Drop}, true},
 	} {
-		r := Runner{tank: withoutNodes{}}
+		m := matcher{tank: withoutNodes{}, resolver: &resolver{tank: withoutNodes{}}, opts: &Options{}}
 		var s Step
-		r.matcher.checkResults(&s, expect, []sim.Result{unseen, c.other})
+		m.checkResults(&s, expect, []sim.Result{unseen, c.other})
 		if failed := s.Outcome == Fail; failed != c.fails {
 			t.Errorf("%s: failed is %t, want %t: %s", c.name, failed, c.fails, s.Detail)
 		}

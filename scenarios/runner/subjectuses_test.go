@@ -148,7 +148,6 @@ var uses = []use{
 	{line: "host n2 : ip route add blackhole 10.77.0.0/24"},
 	{line: "address n2 add 172.18.0.70/16"},
 	{line: "encryption n2 preferred", after: "agent n2 restart"},
-	{line: "protocol n2 4", accepted: reasons{repeat: actsAgain}},
 
 	{line: "node-join n4"},
 	{line: "node-cordon n2", accepted: reasons{n2Off: onlyAPI}},
@@ -189,6 +188,7 @@ var uses = []use{
 
 // exemptCommands have no use in the table, for these reasons.
 var exemptCommands = map[string]string{
+	"protocol": "it is retired, and always gets a note",
 	"backends": "it describes the file, and the parser checks its names",
 	"option":   "it describes the cluster, and the parser checks its names",
 	"nodes":    "every use has it, and it gives the names",

@@ -160,7 +160,7 @@ func serveCluster(t *testing.T, w *sim.World) (*bundle.Source, *[]string) {
 			return nil, errors.New("no route to host")
 		}
 		if agent.Spec.NodeName == "n3" {
-			return nil, errors.New("towtank-agent: unknown flag: --json")
+			return nil, errors.New("towtank-agent: the agent is not running")
 		}
 		return json.Marshal(snapshotOf(w, agent.Spec.NodeName))
 	}
@@ -357,7 +357,7 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	file := bundleOf(t, s)
 	sound := And(ContainSubstring("n1: no difference"),
 		MatchRegexp(`n2 lacks a route of Node n1: .* \(not simulated\)`),
-		ContainSubstring("Node n3 was not read: its agent is of release 0.1"))
+		ContainSubstring("Node n3 was not read: towtank-agent: the agent is not running"))
 	g.Expect(outputOf(t, exitOK, "try", file)).To(sound)
 	g.Expect(outputOf(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("tunnel=vxlan"))
 
@@ -434,7 +434,7 @@ func TestBundleOfAnEarlierReleaseWithEgressSettings(t *testing.T) {
 	const excuse = "(this may be normal for its release, 0.3.0)"
 	g.Expect(outputOf(t, exitFailed, "try", file)).NotTo(ContainSubstring("may be normal"))
 	file = editedBundle(t, file, map[string][2]string{"nodes/n2/node.json": {version.Source(), "0.3.0"},
-		"nodes/n1/node.json": {`"NoFailback":true,`, ""}})
+		"nodes/n1/node.json": {`,"NoFailback":true`, ""}})
 	g.Expect(outputOf(t, exitFailed, "try", file)).To(ContainSubstring(excuse))
 	g.Expect(outputOf(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=true"))
 }

@@ -45,6 +45,6 @@ func writeExample(file string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(strings.ReplaceAll(string(text), first, nameOf(file)))
+	_, err = f.WriteString(strings.ReplaceAll(string(text), "scenarios/"+first, nameOf(file)))
 	return errors.Join(err, f.Close())
 }

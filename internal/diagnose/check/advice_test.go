@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	. "github.com/onsi/gomega"
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
@@ -33,16 +32,11 @@ func TestEgressAdvice(t *testing.T) {
 		g.Expect(yaml.Unmarshal([]byte(text), u)).To(Succeed())
 		return u
 	}
-	agent := func(image string) *corev1.Pod {
-		return &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
-	}
-	f := &clusterState{agents: map[string]*corev1.Pod{"n1": agent("towtank:0.3.0"), "n2": agent("towtank:0.10.0")}}
+	f := &clusterState{}
 	g.Expect(f.egressAdvice(nil)).To(BeEmpty())
 
 	f.egress = []v1beta1.Egress{{Spec: v1beta1.EgressSpec{To: []v1beta1.EgressDestination{{CIDR: "192.0.2.0/24"}}}}}
 	g.Expect(f.egressAdvice(definition(strings.Replace(ours, "  to:\n", "  other:\n", 1)))).To(ConsistOf(
-		ContainSubstring("lacks spec.to"), ContainSubstring("1 of 2 agents")))
-
-	f.agents["n1"] = agent("towtank:0.4.0")
+		ContainSubstring("lacks spec.to")))
 	g.Expect(f.egressAdvice(definition(ours))).To(BeEmpty())
 }

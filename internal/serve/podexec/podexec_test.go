@@ -44,7 +44,7 @@ const objects = `
 // inWorld runs the scenario lines, applies the manifest, and calls inspect once the cluster has settled.
 func inWorld(t *testing.T, lines, manifest string, inspect func(*sim.World)) {
 	t.Helper()
-	text := lines + "apply <<EOF\n" + strings.TrimSpace(strings.ReplaceAll(manifest, "\n\t", "\n")) + "\nEOF\nsettle\n"
+	text := lines + "apply objects.yaml\nsettle\n-- objects.yaml --\n" + strings.ReplaceAll(manifest, "\n\t", "\n")
 	f, err := lang.Parse("test.scenario", []byte(text))
 	if err != nil {
 		t.Fatal(err)

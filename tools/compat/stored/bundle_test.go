@@ -50,8 +50,10 @@ func TestSnapshotInBundle(t *testing.T) {
 		data := fileInBundle(g, file.data, "nodes/"+egressHolder+"/node.json")
 		var node snapshot.Node
 		g.Expect(json.Unmarshal(data, &node)).To(Succeed())
+		// The two flags selected placements for agents older than 0.6.0, which no longer exist.
+		retired := append(settings.RetiredNames(), ".members.EarlierRelease", ".members.FirstRelease")
 		for _, key := range lostKeys(g, data, node) {
-			g.Expect(strings.TrimPrefix(key, ".config.")).To(BeElementOf(settings.RetiredNames()))
+			g.Expect(strings.TrimPrefix(key, ".config.")).To(BeElementOf(retired))
 		}
 		g.Expect(node.Config.TransportV4.String()).To(Equal("172.18.0.12/16"))
 		g.Expect(node.Members.Alive).To(ConsistOf("n1", "n2"))

@@ -16,13 +16,13 @@ import (
 var (
 	zoneReturns = invariant.NewExemption(invariant.Exemption{
 		Name: "zone-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
-		Scenario: "check/testdata/zone-returns", Mutant: 2804,
+		Scenario: "judge/testdata/zone-returns", Mutant: 2804,
 		Accepts:      "A Pod has changed from an address in another zone to one in its own zone.",
 		NotGenerated: "Few seeds open a connection while the Pod's zone has no holder.",
 	})
 	addressReturns = invariant.NewExemption(invariant.Exemption{
 		Name: "address-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
-		Scenario: "check/testdata/address-returns", Mutant: 2804,
+		Scenario: "judge/testdata/address-returns", Mutant: 2804,
 		Accepts: "A Pod has changed to an address of its Egress that a node has configured since the connection " +
 			"last worked. Both addresses are in the Pod's zone, or neither is.",
 		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",

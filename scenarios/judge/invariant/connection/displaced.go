@@ -10,7 +10,7 @@ import (
 
 var displacedAddress = invariant.NewExemption(invariant.Exemption{
 	Name: "displaced-address", Kind: invariant.Gap,
-	Scenario: "check/testdata/displaced-address", Mutant: 4508,
+	Scenario: "judge/testdata/displaced-address", Mutant: 4508,
 	NotGenerated: "A displaced address stays only for moments, which few seeds meet.",
 	Accepts: "Without `strictEgress`, a node still has an address whose room an older one needs. The Pod has left " +
 		"as it would if the younger address kept that room.",

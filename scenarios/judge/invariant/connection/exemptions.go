@@ -20,7 +20,7 @@ var (
 	})
 	lossyLink = invariant.NewExemption(invariant.Exemption{
 		Name: "lossy-link", Kind: invariant.Fault,
-		Scenario: "check/testdata/lossy-link", Mutant: 2701,
+		Scenario: "judge/testdata/lossy-link", Mutant: 2701,
 		Accepts: "The packet ended on a lossy link, or waited for a neighbour behind one.",
 	})
 	unreachable = invariant.NewExemption(invariant.Exemption{
@@ -49,12 +49,12 @@ var (
 	})
 	overBandwidth = invariant.NewExemption(invariant.Exemption{
 		Name: "over-bandwidth", Kind: invariant.Limit, Doc: "reference/egress.md#bandwidth",
-		Scenario: "check/testdata/over-bandwidth", Mutant: 2710,
+		Scenario: "judge/testdata/over-bandwidth", Mutant: 2710,
 		Accepts: "A meter has dropped the packet, and has at least the rate and burst of an Egress.",
 	})
 	refusalRate = invariant.NewExemption(invariant.Exemption{
 		Name: "refusal-rate", Kind: invariant.Limit, Doc: "reference/observe.md#limits",
-		Scenario: "check/testdata/refusal-rate", Mutant: 2702,
+		Scenario: "judge/testdata/refusal-rate", Mutant: 2702,
 		NotGenerated: "Seeds do not send that fast.",
 		Accepts: "A meter kept the packet from the agent, which would have rejected it or recorded a policy's " +
 			"denial.",
@@ -67,7 +67,7 @@ var (
 	})
 	addressesApart = invariant.NewExemption(invariant.Exemption{
 		Name: "static-addresses-apart", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
-		Scenario: "check/testdata/static-addresses-apart", Mutant: 2701,
+		Scenario: "judge/testdata/static-addresses-apart", Mutant: 2701,
 		NotGenerated: "Seeds rarely combine several static addresses with encryption.",
 		Accepts: "Encryption is required, no node has all static addresses of the Egress, and the packet never " +
 			"left, or was refused because its own node does not require encryption.",
@@ -75,7 +75,7 @@ var (
 	behindServices = invariant.NewExemption(invariant.Exemption{
 		Name: "egress-behind-services", Kind: invariant.Limit,
 		Doc:      "reference/services.md#addresses-that-have-another-use",
-		Scenario: "check/testdata/egress-behind-services", Mutant: 2703,
+		Scenario: "judge/testdata/egress-behind-services", Mutant: 2703,
 		Accepts: "A second Service, another node's node port or kube-proxy has led on a Pod with an Egress. With " +
 			"`strictEgress`, a node on the way is not settled.",
 	})
@@ -100,12 +100,12 @@ var (
 	})
 	pathMTU = invariant.NewExemption(invariant.Exemption{
 		Name: "path-mtu", Kind: invariant.Gap,
-		Scenario: "check/testdata/path-mtu", Mutant: 2023,
+		Scenario: "judge/testdata/path-mtu", Mutant: 2023,
 		Accepts: "A node has sent an IPv6 packet that is longer than a Pod's MTU, and was told that it is too big.",
 	})
 	unrefusedFragment = invariant.NewExemption(invariant.Exemption{
 		Name: "fragment-not-rejected", Kind: invariant.Limit, Doc: "reference/services.md#other-limits",
-		Scenario: "check/testdata/fragment-not-rejected", Mutant: 2023,
+		Scenario: "judge/testdata/fragment-not-rejected", Mutant: 2023,
 		Accepts: "A fragmented datagram that should have been rejected has ended in a switch, or its last fragment " +
 			"has waited for a neighbour on the way to the dialled address.",
 	})

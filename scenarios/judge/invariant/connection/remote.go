@@ -30,7 +30,7 @@ type Remote struct {
 var (
 	unseenEndpoint = invariant.NewExemption(invariant.Exemption{
 		Name: "unseen-endpoint", Kind: invariant.Gap, Backend: "netns", NotGenerated: "It applies on real nodes only.",
-		Scenario: "check/testdata/unseen-endpoint",
+		Scenario: "judge/testdata/unseen-endpoint",
 		Accepts: "On real nodes, a probe has failed, and one of the eligible endpoints is closed or denied by a " +
 			"policy.",
 	})

@@ -25,14 +25,14 @@ type frame struct {
 var (
 	deletedPod = invariant.NewExemption(invariant.Exemption{
 		Name: "connection-to-a-deleted-pod", Kind: invariant.Gap,
-		Scenario: "check/testdata/connection-to-a-deleted-pod", Mutant: 2109,
+		Scenario: "judge/testdata/connection-to-a-deleted-pod", Mutant: 2109,
 		NotGenerated: "Seeds rarely delete such a Pod on a node with a default route.",
 		Accepts: "An open connection goes to an address of an IPPool that no Pod has now, so the host routes it " +
 			"outside.",
 	})
 	kernelSource = invariant.NewExemption(invariant.Exemption{
 		Name: "kernel-picks-tunnel-source", Kind: invariant.Limit, Doc: "reference/nodes.md#limits-on-the-host",
-		Scenario: "check/testdata/kernel-picks-tunnel-source", Mutant: 2706,
+		Scenario: "judge/testdata/kernel-picks-tunnel-source", Mutant: 2706,
 		NotGenerated: "Seeds add only deprecated IPv6 addresses.",
 		Accepts: "In IPv6, the kernel has given a tunnel packet an address that other software has added to the " +
 			"node.",
@@ -46,7 +46,7 @@ var (
 	})
 	copiedConnection = invariant.NewExemption(invariant.Exemption{
 		Name: "copied-connection", Kind: invariant.Gap,
-		Scenario: "check/testdata/copied-connection", Mutant: 2806,
+		Scenario: "judge/testdata/copied-connection", Mutant: 2806,
 		NotGenerated: "Seeds rarely change a Pod's Egress in that moment.",
 		Accepts: "The node has copied the packet's connection from the holder of its source address at most 100 ms " +
 			"ago, and has yet to add that address.",
@@ -59,7 +59,7 @@ var (
 	})
 	hostBeforeAgent = invariant.NewExemption(invariant.Exemption{
 		Name: "host-before-its-agent", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
-		Scenario: "check/testdata/host-before-its-agent", Mutant: 2110,
+		Scenario: "judge/testdata/host-before-its-agent", Mutant: 2110,
 		NotGenerated: "Seeds rarely send from a host in that moment.",
 		Accepts:      "The packet is not from a Pod, and no agent has been ready since the node booted.",
 	})

@@ -28,7 +28,7 @@ var (
 	// connection also uses it.
 	TypedCommand = invariant.NewExemption(invariant.Exemption{
 		Name: "typed-command", Kind: invariant.Fault,
-		Scenario: "check/testdata/typed-command", Mutant: 2601,
+		Scenario: "judge/testdata/typed-command", Mutant: 2601,
 		NotGenerated: "Seeds type no command that breaks a Pod.",
 		Accepts: "A [typed](#typed-commands) rule, route, flow or link has ended the packet. For invariants 8 and " +
 			"9, it is enough that a node on the path has not forwarded since a command.",
@@ -40,7 +40,7 @@ var (
 	})
 	chainedServices = invariant.NewExemption(invariant.Exemption{
 		Name: "client-behind-two-services", Kind: invariant.Limit, Doc: "reference/policies.md#services",
-		Scenario: "check/testdata/client-behind-two-services", Mutant: 2704,
+		Scenario: "judge/testdata/client-behind-two-services", Mutant: 2704,
 		Accepts: "One Service has led to another by way of the host, and the policies deny the node's address that " +
 			"replaced the client's.",
 	})
@@ -57,7 +57,7 @@ var (
 	})
 	forgottenAnswer = invariant.NewExemption(invariant.Exemption{
 		Name: "dns-answer-forgotten", Kind: invariant.Limit, Doc: "reference/policies.md#domain-names",
-		Scenario: "check/testdata/dns-answer-forgotten", Mutant: 2211,
+		Scenario: "judge/testdata/dns-answer-forgotten", Mutant: 2211,
 		Accepts: "The address is from an answer of DNS, and the agent has restarted while the switch did not have it.",
 	})
 	evictedAnswer = invariant.NewExemption(invariant.Exemption{
