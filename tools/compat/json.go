@@ -5,8 +5,11 @@ import (
 	"go/ast"
 	"go/types"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
+
+	"towtank/agent/config/settings"
 )
 
 // jsonStruct describes the JSON encoding of a struct that has JSON tags. Such structs define the settings, statuses,
@@ -71,7 +74,8 @@ func pointee(t types.Type) types.Type {
 func jsonType(t types.Type) string {
 	t = pointee(t)
 	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalJSON"); marshal != nil {
-		return "as " + types.TypeString(types.Unalias(t), (*types.Package).Name) + " writes it"
+		withoutPackage := func(*types.Package) string { return "" }
+		return "as " + types.TypeString(types.Unalias(t), withoutPackage) + " writes it"
 	}
 	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalText"); marshal != nil {
 		return "string"
@@ -108,8 +112,21 @@ func compareJSON(released, current []jsonStruct) (breaks []string) {
 			}
 		}
 		for _, key := range lacking {
-			breaks = append(breaks, "JSON key "+key+" of "+r.name+": removed or changed")
+			if !isAcceptedSetting(r.name, key) {
+				breaks = append(breaks, "JSON key "+key+" of "+r.name+": removed or changed")
+			}
 		}
 	}
 	return breaks
 }
+
+// isAcceptedSetting reports whether the key of a released struct is a setting that the agent still accepts. The table
+// of settings defines the keys of a settings file, and no struct does.
+func isAcceptedSetting(structName, key string) bool {
+	name, _, _ := strings.Cut(key, " ")
+	isKnown := settings.Lookup(name) != nil || settings.IsRetired(name)
+	return isKnown && settingsStructs.MatchString(structName)
+}
+
+// settingsStructs matches the names of the structs in which a release has its settings.
+var settingsStructs = regexp.MustCompile(`(Settings|/settings|/settings\.File|/config\.Config)$`)
