@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"towtank/agent"
@@ -61,17 +60,16 @@ func (d *Drop) Print(w io.Writer) {
 
 // The limits on the memory and CPU time that the type Drops uses to record denied packets.
 const (
-	maxDrops = 1000 // limits each generation of drops, the queued packets, and the counters by policy
+	maxDrops = 1000 // limits each generation of drops, and the counters by policy
 	// explainInterval is how long the explanation of a drop is reused before it is computed again.
 	explainInterval = 10 * time.Second
 )
 
-// Drops records the packets that the switch reports as denied by network policies. Except for PacketIn, it must be used
-// only on the queue's goroutine.
+// Drops records the packets that the switch reports as denied by network policies. It must be used only
+// on the queue's goroutine.
 type Drops struct {
-	q      *Queue
-	loop   func() *agent.Loop
-	queued atomic.Int32
+	q    *Queue
+	loop func() *agent.Loop
 	// The drops are kept in two generations. When the map recent is full, the map older is discarded and recent takes
 	// its place.
 	recent, older map[rule.Drop]*Drop

@@ -51,7 +51,7 @@ func (i invariants) AfterSettle() []invariant.Result {
 		settled = append(settled, m)
 		out = append(out, m.unlessKilled(m.checkSettled)...)
 	}
-	addresses.Check(clusterView{i.c}, i.c.invariants, addresses.Lag{})
+	addresses.Check(clusterView(i), i.c.invariants, addresses.Lag{})
 	out = slices.Concat(out, i.c.wire.takeViolations(), i.c.invariants.Take())
 	for _, m := range settled {
 		i.c.wire.endLossOfNATRules(m)
@@ -232,7 +232,7 @@ func (i invariants) Clean(node string) []string {
 	if err != nil {
 		return append(out, err.Error())
 	}
-	return append(out, units.Unclean(list, nodecheck.Owners{Cluster: clusterView{i.c}}.Orphaned)...)
+	return append(out, units.Unclean(list, nodecheck.Owners{Cluster: clusterView(i)}.Orphaned)...)
 }
 
 // finalSettleTimeout limits how long the cluster may take to finish all pending work at the end of a scenario. It
@@ -244,7 +244,7 @@ const finalSettleTimeout = 2 * time.Minute
 // violations in captured frames that have not been reported yet.
 func (i invariants) End(keep bool) []invariant.Result {
 	i.c.logs.printf("the steps have ended; the last checks restart an agent, and delete all objects")
-	out := append(nodecheck.End(clusterView{i.c}, i, keep), i.c.wire.takeViolations()...)
+	out := append(nodecheck.End(clusterView(i), i, keep), i.c.wire.takeViolations()...)
 	for _, problem := range i.c.Problems() { // no step follows that could report them
 		out = append(out, invariant.Result{ID: 6, Detail: "during the last checks: " + problem})
 	}

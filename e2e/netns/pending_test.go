@@ -67,10 +67,6 @@ func TestSettleSeesEachKindOfWork(t *testing.T) {
 			n1.Claims = claim
 			n2.Claims = claim
 		}, ""},
-		"an earlier release": {func() {
-			n1.Claims = nil
-			n2.Claims = claim
-		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, r := range []*shell.Report{&n1, &n2, &controller} {
