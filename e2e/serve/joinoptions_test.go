@@ -66,7 +66,7 @@ func testBesideRealNodes(t *testing.T, host *server, config *rest.Config) {
 		host.Expect(join(tank.BesideRealNodes(), option)).To(PanicWith(ContainSubstring("must not get simulated")))
 	}
 
-	t.Cleanup(func() { host.Expect(host.run("kubectl get nodes -o name")).To(Equal("node/real")) })
+	t.Cleanup(func() { host.Expect(host.run("kubectl get nodes -o name")).To(Equal("node/real\n")) })
 	k := tank.Join(t, config, tank.BesideRealNodes())
 	k.Do("pod default/a node=n1").Do("pod default/b node=n2").Settle()
 	host.Expect(k.Connection("default/a", "default/b:8080")).To(tank.BeAnswered())
