@@ -268,7 +268,9 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 		NetworkPolicy: config.PolicyEnforce,
 	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
 		Switch: node, Host: fakeHost{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
-		Post: q.Post, Log: klog.Background()})
+		Post: q.Post, Log: klog.Background(), Claim: func(claims []boundary.Claim) {
+			q.Post(func() { a.loop.Handle(boundary.MembersEvent{Alive: []string{"n1"}, Joined: true, Claims: claims}) })
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}

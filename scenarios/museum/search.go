@@ -42,6 +42,9 @@ func newSearch(o *options) (s *search, err error) {
 		return nil, err
 	}
 	return s, fs.WalkDir(os.DirFS(o.root), "scenarios", func(path string, _ fs.DirEntry, err error) error {
+		if path == "scenarios/judge/testdata/fails" { // these fail without a planted bug
+			return fs.SkipDir
+		}
 		if strings.HasSuffix(path, ".scenario") {
 			s.files = append(s.files, path)
 		}
